@@ -110,7 +110,7 @@ pub fn look_into_rows(config: &Config) -> Result<Option<String>, ServerError> {
     match looked.map_err(StartError::from)? {
         Looked::Through => Ok(None),
         Looked::AtSome => Ok(Some(
-            "the node did not stop in order, so that its start reads all rows; only the first GiB of them was read now, and is \
+            "the node did not stop in order, so that its start may read all rows; only the first GiB of them was read now, and is \
              not damaged"
                 .to_owned(),
         )),

@@ -11,16 +11,15 @@ use super::engine::{Engine, Opened, RowsConfig};
 use super::files::{Files, RealFiles};
 use super::folder::{self, DataFolder, OpenError, format_of};
 use super::rows::{Batch, Position, Room, Rows, RowsError, Taking, Versioned};
-use super::sled_index::SledHome;
+use super::sled_index;
 use crate::env::{Boxed, Random};
 
 const ROWS_FOLDER: &str = "rows";
-const INDEX_FOLDER: &str = "index";
 
 /// The row store in a data folder.
 ///
 /// Dropped without [`DiskRows::close`] it stops as a crash would: what is durable is found again, and the next start
-/// rebuilds the index.
+/// reads the log from the last checkpoint of the index on.
 pub struct DiskRows {
     engine: Arc<Engine>,
     /// The data folder, and the format that it has.
@@ -35,11 +34,8 @@ impl DiskRows {
         let rows = folder.path().join(ROWS_FOLDER);
         RealFiles.create_folder(&rows).map_err(OpenError::io(&rows))?;
         RealFiles.sync_folder(folder.path()).map_err(OpenError::io(&rows))?;
-        let home = Box::new(SledHome {
-            folder: rows.join(INDEX_FOLDER),
-            cache_bytes: config.cache_bytes,
-        });
-        let (engine, opened) = Engine::open(Arc::new(RealFiles), &rows, home, config, random)?;
+        sled_index::convert(&rows, &config)?;
+        let (engine, opened) = Engine::open(Arc::new(RealFiles), &rows, config, random)?;
         let store = Self {
             engine: Arc::new(engine),
             folder: folder.path().to_owned(),

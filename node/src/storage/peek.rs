@@ -13,8 +13,8 @@ pub(crate) fn has_other_rows(log: &Path, is_expected: impl Fn(&[u8]) -> bool) ->
         return Ok(false);
     }
     let mut found = false;
-    let looked = recover(&FilesToLookAt, log, Scan::Everything, &mut |_, _, rows| {
-        found = rows.iter().any(|row| !is_expected(&row.key));
+    let looked = recover(&FilesToLookAt, log, Scan::Everything, &mut |commit| {
+        found = commit.rows.iter().any(|row| !is_expected(&row.key));
         // One is enough: the rest need not be read.
         match found {
             true => Err(OpenError::io(log)(std::io::ErrorKind::Interrupted.into())),

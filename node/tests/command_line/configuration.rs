@@ -250,10 +250,7 @@ fn what_root_makes_in_a_folder_belongs_to_its_owner() {
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
     let strangers = owners(home.path());
-    // The index is another library's, and made again where it cannot be read.
-    let roots = strangers
-        .iter()
-        .filter(|(file, owner)| *owner != STRANGER && !file.contains("/rows/index/"));
+    let roots = strangers.iter().filter(|(file, owner)| *owner != STRANGER);
     assert_eq!(roots.collect::<Vec<_>>(), [&(path("log"), 0)]);
     assert!(strangers.len() > 20, "{strangers:?}");
 }

@@ -5,7 +5,7 @@
 //! test says which mistakes it was seen to find.
 //!
 //! tokio's `Notify` and `oneshot` have twins that promise what their documentation does, and no more. Waits that end by
-//! themselves do not end here, so that a missed wake-up shows however little it would cost. Disk and index are in memory.
+//! themselves do not end here, so that a missed wake-up shows however little it would cost. The disk is in memory.
 //!
 //! Not tried here is what uses the primitives of tokio and the standard library plainly, so that only those could be wrong:
 //!

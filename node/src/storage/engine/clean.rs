@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Engine, Position, Room, RowsError, State, Step, Table, Taking, locked};
-use crate::storage::index::IndexError;
+use crate::storage::index::{Index, IndexError};
 use crate::storage::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
 use crate::storage::log::{Place, Segment};
 use crate::storage::rows::{Batch, Change};
@@ -71,6 +71,12 @@ impl Engine {
             return Step::Idle;
         }
         let mut cleaning = locked(&self.cleaning);
+        // First, for copies leave garbage in the index, which could take more room than they free.
+        match self.with_index(Index::merge_step) {
+            Ok(true) => return Step::Worked,
+            Ok(false) => {}
+            Err(_) => return Step::Idle,
+        }
         let next = match cleaning.clone() {
             Cleaning::Resting => Ok(self.choose()),
             Cleaning::Copying(copying) => self.copy(copying),
@@ -228,13 +234,10 @@ impl Engine {
     }
 
     fn unchanged(&self, table: &Table, candidates: Vec<Candidate>) -> Result<Batch, IndexError> {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(index) = index.as_deref() else {
-            return Ok(Batch::new());
-        };
         let mut batch = Batch::new();
         for (key, value, place) in candidates {
-            let newest = table.dirty.get(&key).is_none() && index.get(&key)?.is_some_and(|entry| entry.place == place);
+            let newest =
+                table.dirty.get(&key).is_none() && self.index.get(&key)?.is_some_and(|entry| entry.place == place);
             if newest {
                 batch.push((key, Change::Put(value)));
             }

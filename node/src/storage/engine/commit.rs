@@ -5,9 +5,9 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::{Engine, Placed, Position, State, Step, Table, Taking, locked};
+use super::{Engine, Placed, Position, State, Step, Table, locked};
 use crate::storage::dirty::Group;
-use crate::storage::index::{Entry, Index, IndexError};
+use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
 use crate::storage::log::{AppendError, Log, Place};
 use crate::storage::rows::RowsError;
 use crate::sync::PoisonError;
@@ -19,6 +19,8 @@ const GROUP_MAX_BYTES: usize = 4 << 20;
 const SETTLE_MAX_ROWS: usize = 4096;
 /// Rows that are brought into the index while scans wait.
 const SETTLE_CHUNK_ROWS: usize = 64;
+/// A checkpoint is made when the log has grown by so many segments, however few rows these hold: a start reads them.
+const CHECKPOINT_SEGMENTS: u64 = 4;
 
 impl Engine {
     /// Writes everything that comes, until nothing more can.
@@ -33,9 +35,7 @@ impl Engine {
     /// Settles everything that is written, until nothing more will be.
     pub(crate) fn keep_settling(&self) {
         while self.await_settle() {
-            if self.settle_step() == Step::Stalled {
-                self.await_room();
-            }
+            self.settle_step();
         }
     }
 
@@ -129,13 +129,10 @@ impl Engine {
 
     /// Brings durable rows into the index and out of the table.
     pub(crate) fn settle_step(&self) -> Step {
-        if self.index_lacks_room() {
-            return Step::Stalled;
-        }
         let Some((upto, rows)) = locked(&self.table).take_to_settle() else {
             return Step::Idle;
         };
-        if let Err(error) = self.bring_in(&rows) {
+        if let Err(error) = self.bring_in(&rows).and_then(|()| self.checkpoint_if_due(upto, &rows)) {
             self.fail(error);
             return Step::Idle;
         }
@@ -146,26 +143,30 @@ impl Engine {
         Step::Worked
     }
 
-    /// The index fails for good where the log can wait, so it is left alone while the disk is about to be full.
-    fn index_lacks_room(&self) -> bool {
-        let is_short = {
-            let table = locked(&self.table);
-            table.state == State::Open && table.taking == Taking::Nothing && !table.to_settle.is_empty()
-        };
-        is_short
-            && self
-                .free_bytes()
-                .is_ok_and(|free| free < self.config.index_free_bytes())
+    /// The index has everything up to `upto`, these rows last.
+    fn checkpoint_if_due(&self, upto: Position, rows: &Rows) -> Result<(), IndexError> {
+        let due = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
+        if self.index.is_memtable_full() || rows.values().flatten().any(|(place, _)| place.segment >= due) {
+            self.index.checkpoint(self.checkpoint_at(upto))?;
+        }
+        Ok(())
+    }
+
+    /// For the settler, between two of its steps: only then are the counts of the segments those of a position.
+    pub(super) fn checkpoint_at(&self, settled: Position) -> Checkpoint {
+        let segments = self.log.segments();
+        let live = segments.iter().map(|segment| (segment.header.segment, segment.live()));
+        let next = segments.iter().rfind(|segment| segment.header.first <= settled.0 + 1);
+        let next = next.expect("a segment is removed only when the index is past it");
+        Checkpoint::new(settled.0, &next.header, live.collect())
     }
 
     fn bring_in(&self, rows: &Rows) -> Result<(), IndexError> {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(index) = index.as_deref() else { return Ok(()) };
         let mut rows = rows.iter();
         while rows.len() > 0 {
             let _scans_wait = self.gate.write().unwrap_or_else(PoisonError::into_inner);
             for (key, row) in rows.by_ref().take(SETTLE_CHUNK_ROWS) {
-                set(index, &self.log, key, row.as_ref())?;
+                set(&self.index, &self.log, key, row.as_ref())?;
             }
         }
         Ok(())
@@ -221,7 +222,7 @@ impl Table {
 }
 
 /// Points the index to the row, and keeps count of what each segment is still needed for.
-pub(crate) fn set(index: &dyn Index, log: &Log, key: &Bytes, row: Option<&(Place, Bytes)>) -> Result<(), IndexError> {
+fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(Place, Bytes)>) -> Result<(), IndexError> {
     let entry = row.map(|(place, value)| Entry::new(*place, value));
     let old = index.set(key, entry.as_ref())?;
     if let Some(entry) = entry {

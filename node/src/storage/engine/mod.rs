@@ -2,18 +2,19 @@
 //!
 //! A batch becomes visible in the table ([`Dirty`]) and waits in its queue. The *writer* appends what waits as one
 //! group and syncs it; from then on the rows are durable and those who wait are told. The *settler* brings durable rows
-//! into the index and out of the table, several versions of a row at once if they come fast. The *cleaner* copies what
-//! still counts from the oldest segment to the end of the log and removes the segment.
+//! into the index and out of the table, several versions of a row at once if they come fast, and makes its checkpoints.
+//! The *cleaner* merges the runs of the index; and it copies what still counts from the oldest segment to the end of the
+//! log and removes the segment.
 //!
 //! Each of the three is a step that does a bounded amount of work and says whether there was any. [`super::DiskRows`]
 //! runs each in a thread, [`super::MemoryRows`] as a task of a simulated node; tests run them one after the other.
 //!
-//! The index never holds anything that is not durable in the log. It is trusted at start only after an orderly close
-//! and rebuilt from the log otherwise, so no crash can leave it wrong.
+//! The index never holds anything that is not durable in the log. A start gives it what followed its last checkpoint.
 
 mod clean;
 mod commit;
 mod open;
+mod replay;
 mod room;
 mod table;
 
@@ -22,14 +23,14 @@ use std::path::PathBuf;
 use bytes::Bytes;
 
 use super::dirty::merge;
-use super::index::{Entry, Index, IndexHome};
+use super::index::{Entry, Index, IndexError, IndexSizes};
 use super::log::{Found, Log, Placed, Tail, reserve_step};
 use super::progress::Progress;
-use super::rows::{Change, NODE_STOPS, Position, Room, RowsError, Taking, Versioned};
-use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock, RwLockReadGuard};
+use super::rows::{Change, Position, Room, RowsError, Taking, Versioned};
+use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
 use clean::Cleaning;
+pub(crate) use open::{INDEX_FOLDER, Looked, closed_at, look};
 pub use open::{IndexStart, Opened};
-pub(crate) use open::{Looked, look};
 pub use table::BATCH_MAX_BYTES;
 pub(crate) use table::Step;
 use table::{State, Table, locked};
@@ -53,7 +54,7 @@ pub struct RowsConfig {
     pub segment_bytes: u64,
     /// Garbage in the log that is not worth cleaning, however little else there is.
     pub waste_bytes: u64,
-    /// Memory for the index.
+    /// Memory for pages of the index.
     pub cache_bytes: u64,
 }
 
@@ -106,10 +107,22 @@ impl RowsConfig {
         (upkeep / 2).max(self.cleaning_least_bytes().min(upkeep / 4 * 3))
     }
 
-    /// What must be free for the index to grow; it cannot be told to try again.
+    /// What must be free for the index to grow on disk.
     fn index_free_bytes(&self) -> u64 {
         let upkeep = self.least_free_bytes(Room::Upkeep);
         (upkeep / 4).max(self.start_bytes().min(upkeep / 2))
+    }
+
+    /// They follow the segments: by default a memtable of 8 MiB, tables of 4 MiB and pages of 4 KiB; less on a small disk.
+    pub(crate) fn index_sizes(&self) -> IndexSizes {
+        let memtable_bytes = (self.log_segment_bytes() / 4).clamp(1 << 10, 8 << 20);
+        IndexSizes {
+            memtable_bytes,
+            table_bytes: memtable_bytes / 2,
+            page_bytes: (memtable_bytes / 8).min(4 << 10) as usize,
+            cache_bytes: self.cache_bytes,
+            least_free_bytes: self.index_free_bytes(),
+        }
     }
 }
 
@@ -121,9 +134,7 @@ pub(crate) struct Engine {
     config: RowsConfig,
     log: Log,
     tail: Mutex<Tail>,
-    home: Box<dyn IndexHome>,
-    /// Nothing once it is closed.
-    index: RwLock<Option<Box<dyn Index>>>,
+    index: Index,
     /// Held by scans, so that the index stands still under them.
     gate: RwLock<()>,
     table: Mutex<Table>,
@@ -218,13 +229,9 @@ impl Engine {
 
     pub(in crate::storage) fn with_index<T>(
         &self,
-        read: impl FnOnce(&dyn Index) -> Result<T, super::index::IndexError>,
+        read: impl FnOnce(&Index) -> Result<T, IndexError>,
     ) -> Result<T, RowsError> {
-        let index: RwLockReadGuard<'_, _> = self.index.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(index) = index.as_deref() else {
-            return Err(RowsError::Closed(NODE_STOPS.into()));
-        };
-        read(index).map_err(|error| self.fail(error))
+        read(&self.index).map_err(|error| self.fail(error))
     }
 }
 

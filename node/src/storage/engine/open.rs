@@ -1,38 +1,33 @@
 //! Start and orderly close.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::num::NonZero;
-use std::panic::resume_unwind;
+use std::collections::VecDeque;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::{io, iter, thread};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::clean::Cleaning;
+use super::replay::replay;
 use super::{Engine, RowsConfig, State, Table, locked};
 use crate::env::Random;
 use crate::storage::dirty::Dirty;
-use crate::storage::files::{Files, FilesToLookAt, parent, read_file, renew_folder, replace_file};
+use crate::storage::files::{Files, FilesToLookAt, read_file, renew_folder, replace_file};
 use crate::storage::folder::OpenError;
-use crate::storage::index::{Entry, Index, IndexError, IndexHome};
-use crate::storage::log::format::RowRecord;
+use crate::storage::index::{Checkpoint, Index};
+use crate::storage::log::format::{decode_note, encode_note};
 use crate::storage::log::recovery::{FRESH_FILE, Recovered, Scan, check_end, recover, secure_end};
-use crate::storage::log::{Log, Place, Tail};
+use crate::storage::log::{Log, Tail};
 use crate::storage::progress::Progress;
 use crate::storage::rows::{Position, RowsError, Taking};
-use crate::sync::{Condvar, Mutex, Notify, Ordering, PoisonError, RwLock};
+use crate::sync::{Condvar, Mutex, Notify, RwLock};
 
 const LOG_FOLDER: &str = "log";
+pub(crate) const INDEX_FOLDER: &str = "index";
 const CLOSED_FILE: &str = "closed";
 /// What [`replace_file`] writes before it is the note.
 const FRESH_CLOSED_FILE: &str = "closed.new";
 const CLOSED_FORMAT: u8 = 1;
-/// Rows that a rebuild sorts before it puts them into the index.
-const REBUILD_ROWS: usize = 1 << 15;
-/// So many of them are worth a thread of their own.
-const THREAD_ROWS: usize = 1 << 10;
 
 /// What an opened store knows about its past.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,9 +44,14 @@ pub struct Opened {
 /// How the index was made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexStart {
-    /// It was closed in order and is used as it was.
+    /// It had everything, as after an orderly close.
     Kept,
-    /// The store was not closed in order; the index was rebuilt from the log.
+    /// It was given what followed its last checkpoint, as after a crash.
+    Resumed {
+        /// Rows read from the log.
+        rows: u64,
+    },
+    /// There was none that could be used; it was rebuilt from the whole log.
     Rebuilt {
         /// Rows read from the log.
         rows: u64,
@@ -72,7 +72,6 @@ impl Engine {
     pub(crate) fn open(
         files: Arc<dyn Files>,
         folder: &Path,
-        home: Box<dyn IndexHome>,
         config: RowsConfig,
         random: Arc<dyn Random>,
     ) -> Result<(Self, Opened), OpenError> {
@@ -80,20 +79,21 @@ impl Engine {
             folder: folder.to_owned(),
             error,
         };
-        let log_folder = folder.join(LOG_FOLDER);
+        let (log_folder, index_folder) = (folder.join(LOG_FOLDER), folder.join(INDEX_FOLDER));
         files.create_folder(&log_folder).map_err(io)?;
+        files.create_folder(&index_folder).map_err(io)?;
         // What an earlier process made or removed there counts from now on.
         for scratch in [folder.join(FRESH_CLOSED_FILE), log_folder.join(FRESH_FILE)] {
             renew_folder(files.as_ref(), &scratch).map_err(io)?;
         }
-        let closed = Closed::read(files.as_ref(), folder)?;
-        let start = Start {
-            files: files.as_ref(),
-            folder,
-            log_folder: &log_folder,
-            home: home.as_ref(),
-        };
-        let (recovered, index, how) = start.find(closed)?;
+        if closed_at(files.as_ref(), folder)?.is_some() {
+            // From here on the log may change, so nobody may find it called closed.
+            files.remove(&folder.join(CLOSED_FILE)).map_err(io)?;
+            files.sync_folder(folder).map_err(io)?;
+        }
+        let index = Index::open(files.clone(), &index_folder, config.index_sizes()).map_err(io)?;
+        let (mut recovered, how) = replay(files.as_ref(), &log_folder, &index)?;
+        secure_end(files.as_ref(), &log_folder, &mut recovered)?;
         let log = Log::new(files.clone(), log_folder.clone(), recovered.segments.clone());
         let mut tail = Tail::open(&log, &recovered, config.log_segment_bytes(), random).map_err(io)?;
         tail.append_start(&log).map_err(|error| io(error.into()))?;
@@ -117,8 +117,7 @@ impl Engine {
             config,
             log,
             tail: Mutex::new(tail),
-            home,
-            index: RwLock::new(Some(index)),
+            index,
             gate: RwLock::new(()),
             table: Mutex::new(table),
             cleaning: Mutex::new(Cleaning::Resting),
@@ -143,19 +142,29 @@ impl Engine {
             }
             table.dirty.settled()
         };
-        let index = self.index.write().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(index) = index else { return Ok(()) };
-        self.home.close(index, last).map_err(|error| self.fail(error))?;
-        let live = self
-            .log
-            .segments()
-            .iter()
-            .map(|segment| (segment.header.segment, segment.live()))
-            .collect();
-        Closed { last: last.0, live }
-            .write(self.log.files.as_ref(), &self.folder)
-            .map_err(|error| self.fail(error))
+        let checkpoint = self.checkpoint_at(last);
+        let closed = Closed {
+            last: last.0,
+            live: checkpoint.live.clone().into_iter().collect(),
+        };
+        self.with_index(|index| index.checkpoint(checkpoint))?;
+        let (path, note) = (self.folder.join(CLOSED_FILE), encode_note(CLOSED_FORMAT, &closed));
+        replace_file(self.log.files.as_ref(), &path, &note).map_err(|error| self.fail(error))
     }
+}
+
+/// Where the row store in `folder` was closed; nothing after a crash. Refuses a log that has changed since.
+pub(crate) fn closed_at(files: &dyn Files, folder: &Path) -> Result<Option<Checkpoint>, OpenError> {
+    let Some(closed) = Closed::read(files, folder)? else {
+        return Ok(None);
+    };
+    let recovered = recover(files, &folder.join(LOG_FOLDER), Scan::LastSegment, &mut |_| Ok(()))?;
+    if let Some(what) = closed.contradicts(&recovered) {
+        let folder = folder.to_owned();
+        return Err(OpenError::Damaged { folder, what });
+    }
+    let last = recovered.segments.values().next_back();
+    Ok(last.map(|last| Checkpoint::new(closed.last, &last.header, closed.live.into_iter().collect())))
 }
 
 /// How far a look at a log got.
@@ -168,7 +177,7 @@ pub(crate) enum Looked {
 }
 
 /// Finds out whether a start would call the row store in `folder` damaged, and changes nothing. A start that follows a crash
-/// reads all rows; this look ends after `rows_max_bytes` of them.
+/// may read all rows; this look ends after `rows_max_bytes` of them.
 pub(crate) fn look(folder: &Path, rows_max_bytes: u64) -> Result<Looked, OpenError> {
     let (files, log_folder) = (FilesToLookAt, folder.join(LOG_FOLDER));
     if files.size(&log_folder).map_err(OpenError::io(folder))?.is_none() {
@@ -180,8 +189,8 @@ pub(crate) fn look(folder: &Path, rows_max_bytes: u64) -> Result<Looked, OpenErr
         None => Scan::Everything,
     };
     let mut left = Some(rows_max_bytes);
-    let recovered = recover(&files, &log_folder, scan, &mut |_, _, rows| {
-        let bytes: u64 = rows.iter().map(|row| u64::from(row.bytes)).sum();
+    let recovered = recover(&files, &log_folder, scan, &mut |commit| {
+        let bytes: u64 = commit.rows.iter().map(|row| u64::from(row.bytes)).sum();
         left = left.and_then(|left| left.checked_sub(bytes));
         // This error ends the reading, and is told to nobody.
         left.map(drop)
@@ -199,185 +208,16 @@ pub(crate) fn look(folder: &Path, rows_max_bytes: u64) -> Result<Looked, OpenErr
     Ok(Looked::Through)
 }
 
-/// Where to look for what is there.
-struct Start<'a> {
-    files: &'a dyn Files,
-    folder: &'a Path,
-    log_folder: &'a Path,
-    home: &'a dyn IndexHome,
-}
-
-type Found = (Recovered, Box<dyn Index>, IndexStart);
-
-impl Start<'_> {
-    fn find(&self, closed: Option<Closed>) -> Result<Found, OpenError> {
-        let kept = closed.map(|closed| self.keep(&closed)).transpose()?.flatten();
-        let (mut recovered, index, how) = kept.map_or_else(|| self.rebuild(), Ok)?;
-        secure_end(self.files, self.log_folder, &mut recovered)?;
-        Ok((recovered, index, how))
-    }
-
-    /// What was closed in order; nothing if the index cannot be used.
-    fn keep(&self, closed: &Closed) -> Result<Option<Found>, OpenError> {
-        let recovered = recover(self.files, self.log_folder, Scan::LastSegment, &mut |_, _, _| Ok(()))?;
-        if let Some(what) = closed.contradicts(&recovered) {
-            return Err(OpenError::Damaged {
-                folder: self.folder.to_owned(),
-                what,
-            });
-        }
-        // From here on the index may change, so nobody may find it called closed.
-        self.forget_closed().map_err(OpenError::io(self.folder))?;
-        match self.home.reopen(Position(closed.last)) {
-            Ok(index) => {
-                closed.tell(&recovered);
-                Ok(Some((recovered, index, IndexStart::Kept)))
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the index cannot be used and is rebuilt");
-                Ok(None)
-            }
-        }
-    }
-
-    fn forget_closed(&self) -> io::Result<()> {
-        let path = self.folder.join(CLOSED_FILE);
-        self.files.remove(&path)?;
-        self.files.sync_folder(parent(&path))
-    }
-
-    fn rebuild(&self) -> Result<Found, OpenError> {
-        let mut rebuild = Rebuild::new(self.home.create().map_err(|error| self.index_error(error))?);
-        let recovered = recover(
-            self.files,
-            self.log_folder,
-            Scan::Everything,
-            &mut |segment, start, rows| {
-                rebuild
-                    .take(segment, start, rows)
-                    .map_err(|error| self.index_error(error))
-            },
-        )?;
-        rebuild.put().map_err(|error| self.index_error(error))?;
-        for (segment, live) in &rebuild.live {
-            if let Some(segment) = recovered.segments.get(segment) {
-                segment.live.store(*live, Ordering::Relaxed);
-            }
-        }
-        Ok((recovered, rebuild.index, IndexStart::Rebuilt { rows: rebuild.rows }))
-    }
-
-    fn index_error(&self, error: IndexError) -> OpenError {
-        OpenError::Io {
-            folder: self.folder.to_owned(),
-            error: io::Error::other(error),
-        }
-    }
-}
-
-/// An index in the making.
-struct Rebuild {
-    index: Box<dyn Index>,
-    rows: u64,
-    /// The next rows for the index: sorted, each in its last version.
-    sorted: BTreeMap<Bytes, Option<Entry>>,
-    live: BTreeMap<u64, u64>,
-}
-
-impl Rebuild {
-    fn new(index: Box<dyn Index>) -> Self {
-        Self {
-            index,
-            rows: 0,
-            sorted: BTreeMap::new(),
-            live: BTreeMap::new(),
-        }
-    }
-
-    fn take(&mut self, segment: u64, start: u64, rows: Vec<RowRecord>) -> Result<(), IndexError> {
-        for row in rows {
-            let place = Place::new(segment, start, row.offset, row.bytes).map_err(IndexError::new)?;
-            let entry = row.change.into_value().map(|value| Entry::new(place, &value));
-            // Copied, so that the rest of the group need not stay in memory for its sake.
-            self.sorted.insert(Bytes::copy_from_slice(&row.key), entry);
-            self.rows += 1;
-        }
-        if self.sorted.len() >= REBUILD_ROWS {
-            self.put()
-        } else {
-            Ok(())
-        }
-    }
-
-    /// All processors take part. Each row is there once, so it does not matter which is first.
-    fn put(&mut self) -> Result<(), IndexError> {
-        let rows: Vec<(Bytes, Option<Entry>)> = std::mem::take(&mut self.sorted).into_iter().collect();
-        let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        let threads = (rows.len() / THREAD_ROWS).clamp(1, processors);
-        let index = self.index.as_ref();
-        let mut shares = rows.chunks(rows.len().div_ceil(threads).max(1));
-        let mine = shares.next().unwrap_or_default();
-        let changes = thread::scope(|scope| {
-            let others: Vec<_> = shares
-                .map(|share| scope.spawn(move || put_rows(index, share)))
-                .collect();
-            let mine = put_rows(index, mine);
-            let others = others
-                .into_iter()
-                .map(|other| other.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            iter::once(mine).chain(others).collect::<Result<Vec<_>, _>>()
-        })?;
-        for (segment, change) in changes.into_iter().flatten() {
-            let live = self.live.entry(segment).or_default();
-            *live = live.wrapping_add_signed(change);
-        }
-        Ok(())
-    }
-}
-
-/// Puts rows into the index, and says by how much the bytes of segments change that it points to.
-fn put_rows(index: &dyn Index, rows: &[(Bytes, Option<Entry>)]) -> Result<BTreeMap<u64, i64>, IndexError> {
-    let mut changes = BTreeMap::new();
-    for (key, entry) in rows {
-        if let Some(old) = index.set(key, entry.as_ref())? {
-            *changes.entry(old.place.segment).or_default() -= i64::from(old.place.bytes);
-        }
-        if let Some(entry) = entry {
-            *changes.entry(entry.place.segment).or_default() += i64::from(entry.place.bytes);
-        }
-    }
-    Ok(changes)
-}
-
 impl Closed {
     /// What the last close wrote; nothing after a crash.
     fn read(files: &dyn Files, folder: &Path) -> Result<Option<Self>, OpenError> {
         let data = read_file(files, &folder.join(CLOSED_FILE)).map_err(OpenError::io(folder))?;
         let Some(data) = data else { return Ok(None) };
         let what = format!("the file {CLOSED_FILE} is not what was written");
-        Self::decode(&data).map(Some).ok_or(OpenError::Damaged {
+        decode_note(CLOSED_FORMAT, &data).map(Some).ok_or(OpenError::Damaged {
             folder: folder.to_owned(),
             what,
         })
-    }
-
-    fn decode(data: &[u8]) -> Option<Self> {
-        let (sum, data) = data.split_first_chunk()?;
-        let (&format, rest) = data.split_first()?;
-        if u32::from_le_bytes(*sum) != crc32fast::hash(data) || format != CLOSED_FORMAT {
-            return None;
-        }
-        postcard::from_bytes(rest).ok()
-    }
-
-    fn write(&self, files: &dyn Files, folder: &Path) -> io::Result<()> {
-        replace_file(files, &folder.join(CLOSED_FILE), &self.encode())
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        let data = postcard::to_extend(self, vec![CLOSED_FORMAT]).expect("writing to a vector cannot fail");
-        let sum = crc32fast::hash(&data).to_le_bytes();
-        [sum.as_slice(), &data].concat()
     }
 
     /// Why this cannot be the log that was closed. After an orderly close nothing is written before the note of it is
@@ -401,13 +241,6 @@ impl Closed {
             )
         })
     }
-
-    /// Tells the segments what they are needed for.
-    fn tell(&self, recovered: &Recovered) {
-        for (segment, (_, live)) in recovered.segments.values().zip(&self.live) {
-            segment.live.store(*live, Ordering::Relaxed);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -420,9 +253,9 @@ mod tests {
     proptest! {
         #[test]
         fn the_note_of_an_orderly_close_comes_back(closed in any_value::<Closed>(), cut in any::<usize>()) {
-            let written = closed.encode();
-            prop_assert_eq!(Closed::decode(&written), Some(closed));
-            prop_assert_eq!(Closed::decode(&written[..cut % written.len()]), None);
+            let written = encode_note(CLOSED_FORMAT, &closed);
+            prop_assert_eq!(decode_note::<Closed>(CLOSED_FORMAT, &written), Some(closed));
+            prop_assert_eq!(decode_note::<Closed>(CLOSED_FORMAT, &written[..cut % written.len()]), None);
         }
     }
 }

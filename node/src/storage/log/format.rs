@@ -12,6 +12,8 @@
 
 use bytes::Bytes;
 use crc32fast::Hasher;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::storage::rows::{Batch, Change};
 
@@ -256,6 +258,19 @@ pub(crate) fn decode_payload(payload: &Bytes, batches: u32) -> Option<Vec<RowRec
         }
     }
     (offset == payload.len()).then_some(rows)
+}
+
+/// A small file beside the log: a checksum, the number of its format, and what it says.
+pub(crate) fn encode_note(format: u8, note: &impl Serialize) -> Vec<u8> {
+    let data = postcard::to_extend(note, vec![format]).expect("writing to a vector cannot fail");
+    [crc32fast::hash(&data).to_le_bytes().as_slice(), &data].concat()
+}
+
+/// What such a file says; nothing when it is not what was written, or of another format.
+pub(crate) fn decode_note<T: DeserializeOwned>(format: u8, data: &[u8]) -> Option<T> {
+    let (sum, data) = data.split_first_chunk()?;
+    let is_right = u32::from_le_bytes(*sum) == crc32fast::hash(data);
+    postcard::from_bytes(data.strip_prefix(&[format]).filter(|_| is_right)?).ok()
 }
 
 struct Reader<'a>(&'a [u8]);

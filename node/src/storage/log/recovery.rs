@@ -36,6 +36,8 @@ pub(crate) const FRESH_FILE: &str = "segment.new";
 pub(crate) enum Scan {
     /// All, to rebuild the index.
     Everything,
+    /// This one and all later ones, which have what the index lacks.
+    From(u64),
     /// The last, to find the end; the index is known to be complete.
     LastSegment,
 }
@@ -59,15 +61,33 @@ struct Ending {
     is_sealed: bool,
 }
 
-/// Takes the rows of one group: the segment, where in it the payload begins, and the rows.
-pub(crate) type RequestContext<'a> = dyn FnMut(u64, u64, Vec<RowRecord>) -> Result<(), OpenError> + 'a;
+/// The rows of one group.
+pub(crate) struct Commit {
+    pub(crate) segment: SegmentHeader,
+    /// Position of its first batch.
+    pub(crate) first: u64,
+    /// Where in the segment its payload begins.
+    pub(crate) start: u64,
+    pub(crate) rows: Vec<RowRecord>,
+}
+
+pub(crate) type Visitor<'a> = dyn FnMut(Commit) -> Result<(), OpenError> + 'a;
+
+/// The header of a segment, if there is such a segment.
+pub(crate) fn header_of(files: &dyn Files, folder: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
+    let reader = Reader { files, folder };
+    if reader.io(files.size(&segment_path(folder, segment)))?.is_none() {
+        return Ok(None);
+    }
+    Ok(reader.open(segment, false)?.map(|segment| segment.header))
+}
 
 /// Reads the chain in `folder` and shows every row read to `visit`. Nothing may be appended before [`secure_end`].
 pub(crate) fn recover(
     files: &dyn Files,
     folder: &Path,
     scan: Scan,
-    visit: &mut RequestContext<'_>,
+    visit: &mut Visitor<'_>,
 ) -> Result<Recovered, OpenError> {
     let reader = Reader { files, folder };
     let mut recovered = Recovered {
@@ -77,14 +97,19 @@ pub(crate) fn recover(
         ending: Ending::default(),
     };
     let numbers = reader.chain()?;
+    let read_from = match scan {
+        Scan::Everything => 0,
+        Scan::From(segment) => segment,
+        Scan::LastSegment => numbers.last().copied().unwrap_or(0),
+    };
     for (index, &number) in numbers.iter().enumerate() {
         let is_last = index + 1 == numbers.len();
-        let may_be_torn = is_last && scan == Scan::Everything;
+        let may_be_torn = is_last && scan != Scan::LastSegment;
         let Some(mut segment) = reader.open(number, may_be_torn)? else {
             break;
         };
         let header = segment.header;
-        if index > 0 && scan == Scan::Everything && header.first != recovered.last + 1 {
+        if index > 0 && number > read_from && header.first != recovered.last + 1 {
             let what = format!(
                 "commits {} to {} are missing before it",
                 recovered.last + 1,
@@ -94,7 +119,7 @@ pub(crate) fn recover(
         }
         recovered.last = header.first - 1;
         recovered.starts = header.starts;
-        if is_last || scan == Scan::Everything {
+        if number >= read_from {
             let end = reader.scan(&segment, &mut recovered, visit)?;
             segment.end = AtomicU64::new(end);
         }
@@ -189,12 +214,7 @@ impl Reader<'_> {
     }
 
     /// Shows the segment's rows to `visit`; returns where its last whole group ends.
-    fn scan(
-        &self,
-        segment: &Segment,
-        recovered: &mut Recovered,
-        visit: &mut RequestContext<'_>,
-    ) -> Result<u64, OpenError> {
+    fn scan(&self, segment: &Segment, recovered: &mut Recovered, visit: &mut Visitor<'_>) -> Result<u64, OpenError> {
         let number = segment.header.segment;
         let mut offset = SEGMENT_HEADER_BYTES as u64;
         recovered.ending = Ending::default();
@@ -213,7 +233,12 @@ impl Reader<'_> {
                 GroupKind::Rows { batches } => {
                     let rows = format::decode_payload(&payload, batches)
                         .ok_or_else(|| self.damaged(number, &format!("the rows at byte {start} cannot be read")))?;
-                    visit(number, start, rows)?;
+                    visit(Commit {
+                        segment: segment.header,
+                        first: header.first,
+                        start,
+                        rows,
+                    })?;
                 }
             }
             recovered.last = header.last();

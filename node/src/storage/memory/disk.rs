@@ -8,7 +8,6 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::files::SimDisk;
-use super::index::MemoryHome;
 use super::power_loss::{LOSSES, Loss};
 use crate::env::Random;
 use crate::storage::dirty::Group;
@@ -51,7 +50,7 @@ impl MemoryDisk {
             reserve_bytes: 768 << 10,
             segment_bytes: 16 << 10,
             waste_bytes: 16 << 10,
-            cache_bytes: 0,
+            cache_bytes: 64 << 10,
         })
     }
 
@@ -126,10 +125,12 @@ impl MemoryDisk {
         }
         let mut contents = self.contents();
         let (files, sizes) = (Arc::new(contents.files.clone()), contents.sizes.clone());
-        let (engine, opened) = Engine::open(files, Path::new("/"), Box::new(MemoryHome), sizes, random)?;
-        let rows = engine.scan(&[], &END, usize::MAX);
-        let rows = rows.expect("all of it was read a moment ago").value;
-        contents.durable = rows.into_iter().collect();
+        let (engine, opened) = Engine::open(files, Path::new("/"), sizes, random)?;
+        let rows = engine.scan(&[], &END, usize::MAX).map_err(|error| OpenError::Damaged {
+            folder: "/".into(),
+            what: error.to_string(),
+        })?;
+        contents.durable = rows.value.into_iter().collect();
         contents.files.forget_synced();
         let process = Arc::new(Process {
             engine,
@@ -167,8 +168,8 @@ impl MemoryDisk {
         self.contents().files.fail_after(successes);
     }
 
-    /// Flips a bit of an older commit, drawn from `seed`; says whether there is one. Whoever meets it closes the store, and
-    /// it cannot be opened again until the disk is mended.
+    /// Flips a bit of an older commit, drawn from `seed`; says whether there is one. A read that meets it closes the store,
+    /// and a start that does is refused, until the disk is mended.
     pub fn rot(&self, seed: u64) -> bool {
         let (mut random, contents) = (Rng::with_seed(seed), self.contents());
         let segments = contents.files.files(Path::new("/log"));

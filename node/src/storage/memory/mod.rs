@@ -9,7 +9,6 @@ pub(super) mod blocks;
 
 mod disk;
 mod files;
-mod index;
 mod power_loss;
 
 use std::sync::Arc;
@@ -27,7 +26,6 @@ use disk::Process;
 #[cfg(test)]
 pub(super) use {
     files::SimDisk,
-    index::MemoryHome,
     power_loss::{LOSSES, Loss},
 };
 
@@ -127,12 +125,8 @@ impl Store {
         loop {
             self.to_settle.notified().await;
             self.env.clock.sleep(self.between(pace)).await;
-            loop {
-                match self.process.engine.settle_step() {
-                    Step::Worked => self.to_clean.notify_one(),
-                    Step::Stalled => self.env.clock.sleep(LOOK_AGAIN).await,
-                    Step::Idle => break,
-                }
+            while self.process.engine.settle_step() == Step::Worked {
+                self.to_clean.notify_one();
             }
         }
     }

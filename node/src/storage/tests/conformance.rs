@@ -298,7 +298,7 @@ proptest! {
 }
 
 proptest! {
-    // Every crash is a start of sled, some 20 ms.
+    // Every crash is a start on real files, with their syncs.
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     #[test]

@@ -1,12 +1,15 @@
-//! What only the store on real files has to fear: its threads, sled's files, another process.
+//! What only the store on real files has to fear: its threads, the files of its index, another process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::subjects::{OnDisk, Subject, small};
 use super::{block_on, env, put, remove};
+use crate::storage::files::RealFiles;
+use crate::storage::index::{Entry, Index};
 use crate::storage::{
     Change, Flush, IndexStart, MemoryDisk, MemoryRows, OpenError, Position, Room, Rows, RowsConfig, RowsError,
 };
@@ -60,21 +63,73 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[test]
-fn an_orderly_stop_keeps_the_index_and_a_crash_rebuilds_it() {
-    let (mut subject, rows) = filled(small());
+fn a_start_reads_only_what_the_index_lacks() {
+    let (mut subject, _) = filled(RowsConfig::default());
+    assert_eq!(subject.restart().index, IndexStart::Kept);
+    assert_eq!(subject.crash().index, IndexStart::Kept);
+    subject
+        .store()
+        .apply(vec![put("key100", "newest"), remove("key101")])
+        .unwrap();
+    subject.flush();
+    let rows = content(&subject);
+    assert_eq!(rows.len(), 256);
+    assert_eq!(subject.crash().index, IndexStart::Resumed { rows: 2 });
+    assert_eq!(content(&subject), rows);
     assert_eq!(subject.restart().index, IndexStart::Kept);
     assert_eq!(content(&subject), rows);
-    assert!(matches!(subject.crash().index, IndexStart::Rebuilt { rows } if rows >= 257));
-    assert_eq!(content(&subject), rows);
-    assert_eq!(subject.restart().index, IndexStart::Kept);
-    assert_eq!(content(&subject), rows);
+}
+
+/// Puts the index that earlier versions kept in the place of that of a closed store, but for `lost` entries.
+fn write_sled(subject: &OnDisk, lost: usize) {
+    let folder = index_folder(subject);
+    let index = Index::open(Arc::new(RealFiles), &folder, subject.config.index_sizes()).unwrap();
+    fs::remove_dir_all(&folder).unwrap();
+    // sled's threads keep its lock for a moment after it is dropped; a copy has none.
+    let scratch = tempfile::tempdir().unwrap();
+    let db = sled::Config::new()
+        .path(scratch.path())
+        .flush_every_ms(None)
+        .open()
+        .unwrap();
+    for (key, Entry { place, value }) in index.range(b"", b"z", usize::MAX).unwrap().into_iter().skip(lost) {
+        let mut entry = place.segment.to_le_bytes().to_vec();
+        entry.extend([place.offset, place.bytes].map(u32::to_le_bytes).as_flattened());
+        entry.extend(value.iter().flat_map(|value| [&[1], &value[..]].concat()));
+        db.insert(key, entry).unwrap();
+    }
+    let position = index.last_checkpoint().unwrap().position.to_le_bytes();
+    db.open_tree("notes").unwrap().insert("closed at", &position).unwrap();
+    db.flush().unwrap();
+    copy_folder(scratch.path(), &folder);
+}
+
+#[test]
+fn the_index_of_earlier_versions_is_converted_if_it_can_be_trusted() {
+    let (mut subject, rows) = filled(RowsConfig::default());
+    for (lost, was_closed) in [(0, true), (1, true), (0, false)] {
+        subject.store().close().unwrap();
+        subject.kill();
+        write_sled(&subject, lost);
+        if !was_closed {
+            fs::remove_file(subject.path().join("rows/closed")).unwrap();
+        }
+        assert_eq!(
+            subject.start().unwrap().index == IndexStart::Kept,
+            lost == 0 && was_closed
+        );
+        assert_eq!(content(&subject), rows);
+        assert!(!subject.path().join("rows/index.old").exists() && !index_folder(&subject).join("db").exists());
+    }
 }
 
 #[test]
 fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
     let (mut subject, rows) = filled(small());
     let older = subject.path().join("older");
+    subject.kill();
     copy_folder(&index_folder(&subject), &older);
+    subject.start().unwrap();
     subject.store().apply(vec![put("key100", "newest")]).unwrap();
     subject.flush();
     let damages: [&dyn Fn(&OnDisk); 6] = [
@@ -94,7 +149,7 @@ fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
                 .iter()
                 .for_each(|file| fs::write(file, b"").unwrap())
         },
-        &|subject| fs::write(index_folder(subject).join("snap.0000000000000000"), b"half a snapsh").unwrap(),
+        &|subject| fs::write(index_folder(subject).join("manifest.new"), b"half a manif").unwrap(),
         &|subject| {
             fs::remove_dir_all(index_folder(subject)).unwrap();
             copy_folder(&older, &index_folder(subject));
@@ -111,7 +166,7 @@ fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
 }
 
 #[test]
-fn an_index_that_is_not_the_one_closed_is_rebuilt() {
+fn an_index_that_is_not_the_one_closed_is_brought_up_to_date() {
     let (mut subject, _) = filled(small());
     subject.restart();
     subject.store().close().unwrap();
@@ -128,7 +183,7 @@ fn an_index_that_is_not_the_one_closed_is_rebuilt() {
         if damage == 0 {
             copy_folder(&older, &index_folder(&subject));
         }
-        assert!(matches!(subject.start().unwrap().index, IndexStart::Rebuilt { .. }));
+        assert_ne!(subject.start().unwrap().index, IndexStart::Kept);
         assert_eq!(content(&subject), rows);
     }
 }

@@ -12,7 +12,7 @@ use crate::storage::files::{Files, OpenFor, read_file, renew_folder, replace_fil
 use crate::storage::memory::{LOSSES, Loss, SimDisk};
 
 /// More changes of the disk than a start makes.
-const CHANGES_OF_A_START: usize = 30;
+const CHANGES_OF_A_START: usize = 60;
 
 /// Starts until that succeeds. Each time one of the changes may fail that this makes, and the cache be forgotten.
 fn start(disk: &SimDisk, random: &Seeded) -> (Engine, Opened) {

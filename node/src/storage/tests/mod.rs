@@ -3,6 +3,7 @@
 
 mod block_folder;
 mod blocks;
+mod checkpoints;
 mod claims;
 mod conformance;
 mod disk_rows;

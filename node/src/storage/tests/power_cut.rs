@@ -278,10 +278,16 @@ fn no_flipped_bit_in_a_closed_log_goes_unnoticed() {
             let rotten = fresh();
             let bit = (bit + random.below(40)).min(bits - 1);
             rotten.rot(&path, bit).unwrap();
+            // Without the index a start reads everything.
+            let reads_all = random.below(2) == 0;
+            if reads_all {
+                rotten.remove(Path::new("/index/manifest")).unwrap();
+            }
             match open_engine(&rotten, small()) {
                 Err(OpenError::Damaged { .. } | OpenError::Newer { .. }) => {}
                 Err(other) => panic!("{path:?}, bit {bit}: {other}"),
-                // Room that was reserved and never written.
+                Ok((engine, _)) if !reads_all && engine.scan(b"", b"z", 1000).is_err() => {}
+                // Room that was reserved and never written, or what nothing reads.
                 Ok((engine, _)) => assert_eq!(rows(&engine), state, "{path:?}, bit {bit}"),
             }
         }

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Seeded, block_on, env};
 use crate::storage::engine::Engine;
-use crate::storage::memory::{MemoryHome, SimDisk};
+use crate::storage::memory::SimDisk;
 use crate::storage::{Batch, DataFolder, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, Opened, Rows, RowsConfig};
 
 /// A row store that can be crashed.
@@ -72,7 +72,7 @@ impl Subject for Twin {
     }
 }
 
-/// The real store with its threads, sled and files.
+/// The real store with its threads and files.
 pub(super) struct OnDisk {
     pub(crate) home: TempDir,
     pub(crate) open: Option<(DataFolder, DiskRows)>,
@@ -86,7 +86,7 @@ pub(crate) fn small() -> RowsConfig {
         reserve_bytes: 0,
         segment_bytes: 4096,
         waste_bytes: 8192,
-        cache_bytes: 1 << 20,
+        cache_bytes: 4096,
     }
 }
 
@@ -150,11 +150,5 @@ impl Subject for OnDisk {
 
 pub(super) fn open_engine(disk: &SimDisk, config: RowsConfig) -> Result<(Engine, Opened), OpenError> {
     let random = Arc::new(Seeded::new(5));
-    Engine::open(
-        Arc::new(disk.clone()),
-        Path::new("/"),
-        Box::new(MemoryHome),
-        config,
-        random,
-    )
+    Engine::open(Arc::new(disk.clone()), Path::new("/"), config, random)
 }

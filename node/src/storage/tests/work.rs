@@ -67,7 +67,8 @@ impl Run {
                 self.answer();
             }
             6 => drop(self.engine.settle_step()),
-            _ => drop(self.engine.clean_step()),
+            // The first may merge runs of the index.
+            _ => drop([self.engine.clean_step(), self.engine.clean_step()]),
         }
     }
 

@@ -9,12 +9,10 @@ mod engine;
 mod files;
 #[path = "../../../../node/src/storage/folder_syncs.rs"]
 mod folder_syncs;
-#[path = "../../../../node/src/storage/index.rs"]
+#[path = "../../../../node/src/storage/index/mod.rs"]
 mod index;
 #[path = "../../../../node/src/storage/log/mod.rs"]
 mod log;
-#[path = "../../../../node/src/storage/memory/index.rs"]
-mod memory_index;
 #[path = "../../../../node/src/storage/progress.rs"]
 mod progress;
 #[path = "../../../../node/src/storage/rows.rs"]

@@ -84,3 +84,25 @@ fn nobody_is_told_of_a_row_that_may_be_lost() {
         writes.join().unwrap();
     });
 }
+
+/// Each batch fills the memtable, and each run makes garbage of the one before.
+#[test]
+fn rows_are_found_while_runs_are_written_and_merged() {
+    explore(2, || {
+        let disk = Disk::default();
+        let engine = holding(&disk, &[1; 500]);
+        let change = |engine: &Engine, value| {
+            engine.apply(vec![put("a", value), put("b", value)]).unwrap();
+            engine.write_step();
+        };
+        change(&engine, &[2; 500]);
+        engine.settle_step();
+        change(&engine, &[3; 500]);
+        let threads = [Engine::settle_step, Engine::clean_step];
+        let threads = threads.map(|step| run(&engine, move |engine| assert_eq!(step(engine), Step::Worked)));
+        assert_eq!(get(&engine, "a").unwrap(), [3; 500][..]);
+        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        assert!(!disk.is_there("/index/00000001.table"), "it was merged");
+        assert_eq!(get(&engine, "b").unwrap(), [3; 500][..]);
+    });
+}

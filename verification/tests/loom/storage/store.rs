@@ -8,7 +8,6 @@ use loom::thread::JoinHandle;
 
 use super::disk::Disk;
 use super::engine::{Engine, RowsConfig, Step};
-use super::memory_index::MemoryHome;
 use super::rows::{Batch, Change, Position, Rows, RowsError, Versioned};
 use crate::env::{Boxed, Still};
 use crate::spawn;
@@ -24,7 +23,7 @@ pub(crate) fn open(disk: &Disk) -> Arc<Engine> {
         cache_bytes: 0,
     };
     let files = Arc::new(disk.clone());
-    let (engine, _) = Engine::open(files, Path::new("/"), Box::new(MemoryHome), config, Arc::new(Still)).unwrap();
+    let (engine, _) = Engine::open(files, Path::new("/"), config, Arc::new(Still)).unwrap();
     Arc::new(engine)
 }
 

@@ -1,0 +1,112 @@
+//! Bringing the index up to the end of the log at a start.
+//!
+//! The cleaner does not wait for checkpoints. A checkpoint may therefore point into segments that are gone; the copies of their
+//! rows are behind it in the log. Once its own segment is gone it is of no use, and all of the log is behind it anyway.
+
+use std::io;
+use std::path::Path;
+
+use super::IndexStart;
+use crate::storage::files::Files;
+use crate::storage::folder::OpenError;
+use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
+use crate::storage::log::Place;
+use crate::storage::log::recovery::{Commit, Recovered, Scan, header_of, recover};
+use crate::sync::Ordering;
+
+/// Reads what the index lacks from the log in `folder`: what follows its checkpoint, or else everything.
+pub(super) fn replay(files: &dyn Files, folder: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
+    let behind = |checkpoint| Replay {
+        files,
+        folder,
+        index,
+        checkpoint,
+        rows: 0,
+    };
+    if let Some(checkpoint) = index.last_checkpoint() {
+        match behind(checkpoint).resume()? {
+            Ok((recovered, 0)) => return Ok((recovered, IndexStart::Kept)),
+            Ok((recovered, rows)) => return Ok((recovered, IndexStart::Resumed { rows })),
+            Err(why) => tracing::info!(%why, "the index is rebuilt from the log"),
+        }
+        index.clear().map_err(OpenError::io(folder))?;
+    }
+    let rebuilt = behind(Checkpoint::default()).read(Scan::Everything)?;
+    let (recovered, rows) = rebuilt.map_err(|error| OpenError::io(folder)(error.0))?;
+    Ok((recovered, IndexStart::Rebuilt { rows }))
+}
+
+struct Replay<'a> {
+    files: &'a dyn Files,
+    folder: &'a Path,
+    index: &'a Index,
+    /// Where it began. The counts of bytes follow the index.
+    checkpoint: Checkpoint,
+    rows: u64,
+}
+
+/// The log and how many rows were taken from it, unless the index failed.
+type Replayed = Result<(Recovered, u64), IndexError>;
+
+impl Replay<'_> {
+    fn resume(self) -> Result<Replayed, OpenError> {
+        let Checkpoint { segment, salt, .. } = self.checkpoint;
+        match header_of(self.files, self.folder, segment)? {
+            Some(header) if header.salt == salt => self.read(Scan::From(segment)),
+            Some(_) => Ok(Err(IndexError::new("it belongs to another log"))),
+            None => Ok(Err(IndexError::new("its checkpoint is not in the log any more"))),
+        }
+    }
+
+    fn read(mut self, scan: Scan) -> Result<Replayed, OpenError> {
+        let (folder, mut failed) = (self.folder, None);
+        let recovered = recover(self.files, folder, scan, &mut |commit| {
+            self.take(commit).map_err(|error| {
+                failed = Some(error);
+                OpenError::io(folder)(io::ErrorKind::Interrupted.into())
+            })
+        });
+        if let Some(error) = failed {
+            return Ok(Err(error));
+        }
+        let recovered = recovered?;
+        if recovered.last < self.checkpoint.position {
+            return Ok(Err(IndexError::new("it is newer than the log")));
+        }
+        for (number, live) in self.checkpoint.live.into_iter().filter(|(_, live)| *live > 0) {
+            let segment = recovered.segments.get(&number).ok_or_else(|| OpenError::Damaged {
+                folder: folder.to_owned(),
+                what: format!("segment {number} is missing, and has rows that still count"),
+            })?;
+            segment.live.store(live, Ordering::Relaxed);
+        }
+        Ok(Ok((recovered, self.rows)))
+    }
+
+    fn take(&mut self, commit: Commit) -> Result<(), IndexError> {
+        if commit.first <= self.checkpoint.position {
+            return Ok(());
+        }
+        let live = &mut self.checkpoint.live;
+        // This commit may be in the page cache alone, but it proves that those before it are durable.
+        if self.index.is_memtable_full() {
+            let before = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
+            self.index.checkpoint(before)?;
+            while self.index.merge_step()? {}
+        }
+        for row in commit.rows {
+            let place = Place::new(commit.segment.segment, commit.start, row.offset, row.bytes)?;
+            let entry = row.change.into_value().map(|value| Entry::new(place, &value));
+            if let Some(old) = self.index.set(&row.key, entry.as_ref())? {
+                let live = live.entry(old.place.segment).or_default();
+                let left = live.checked_sub(u64::from(old.place.bytes));
+                *live = left.ok_or_else(|| IndexError::new("its counts are not those of its entries"))?;
+            }
+            if entry.is_some() {
+                *live.entry(place.segment).or_default() += u64::from(place.bytes);
+            }
+            self.rows += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! Bloom filters: most leaves that lack a key need not be read to find that out.
+
+/// With these, one key in a hundred that is not there seems to be.
+const BITS_PER_KEY: usize = 10;
+const PROBES: usize = 6;
+/// 2^64 divided by the golden ratio.
+const MIX: u64 = 0x9E37_79B9_7F4A_7C15;
+
+/// A key as filters see it. Filters lie on disk: another hash is another format of the index.
+#[derive(Clone, Copy)]
+pub(super) struct Hashed(u32);
+
+impl Hashed {
+    pub(super) fn of(key: &[u8]) -> Self {
+        Self(crc32fast::hash(key))
+    }
+
+    pub(super) fn may_be_in(self, filter: &[u8]) -> bool {
+        self.bits(filter.len()).all(|(byte, bit)| filter[byte] & bit != 0)
+    }
+
+    fn bits(self, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+        let mut state = u64::from(self.0);
+        (0..PROBES).map(move |_| {
+            state = state.wrapping_mul(MIX);
+            let bit = ((state >> 32) * 8 * bytes as u64) >> 32;
+            ((bit / 8) as usize, 1 << (bit % 8))
+        })
+    }
+}
+
+/// The filter of these keys.
+pub(super) fn filter<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<u8> {
+    let bytes = (keys.len() * BITS_PER_KEY).div_ceil(8);
+    let mut filter = vec![0; bytes];
+    for (byte, bit) in keys.flat_map(|key| Hashed::of(key).bits(bytes)) {
+        filter[byte] |= bit;
+    }
+    filter
+}

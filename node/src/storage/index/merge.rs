@@ -1,0 +1,153 @@
+//! Merging runs, so that there are few of them and little garbage in them.
+//!
+//! A merge puts a new run before its inputs, and moves their keys there from the lowest on, some tables in each step. After every
+//! step the manifest is written and used-up tables are removed. So a merge takes little room however large it is, lets smaller
+//! ones go first, and goes on after a restart.
+
+use std::sync::Arc;
+
+use super::cursor::{Merged, after};
+use super::entry::Slot;
+use super::manifest::numbers;
+use super::run::{Run, RunWriter};
+use super::table::Table;
+use super::{Index, IndexError, unless_full};
+
+/// A run is merged with all newer ones when they are so many times as large. A higher number means less to write, and more runs
+/// to look into.
+const NEWER_RATIO: u64 = 2;
+/// Everything is merged when one slot of so many is garbage.
+const GARBAGE_RATIO: u64 = 3;
+/// Tables that a step writes, where there is room for them, and keys that it passes.
+const STEP_TABLES: u64 = 4;
+const STEP_KEYS: usize = 1 << 20;
+
+/// The runs that a step works on: its output and `inputs` runs behind it.
+#[derive(Clone, Copy)]
+struct Merge {
+    output: usize,
+    inputs: usize,
+    is_new: bool,
+}
+
+impl Index {
+    /// One bounded piece of merging; says whether there was any. One thread calls it at a time.
+    pub(crate) fn merge_step(&self) -> Result<bool, IndexError> {
+        let runs = self.layers().runs.clone();
+        if runs.len() < 2 {
+            return Ok(false);
+        }
+        let free_bytes = self.folder.files.free_bytes(&self.folder.path)?;
+        let spare = free_bytes.saturating_sub(self.sizes.least_free_bytes);
+        // One that has begun may use what others must leave free: it gives that back at its end.
+        let has_room = |merge: &Merge| (spare > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
+        let Some(merge) = self.choose(&runs, spare).filter(has_room) else {
+            return Ok(false);
+        };
+        let tables = (spare / self.sizes.table_bytes / 4).clamp(1, STEP_TABLES);
+        unless_full(self.step(&runs, merge, tables))
+    }
+
+    fn choose(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
+        let begun = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
+            output,
+            inputs: runs[output].inputs,
+            is_new: false,
+        });
+        let mut oldest = None;
+        let mut newer = 0;
+        for at in (begun.map_or(0, |begun| begun.output + begun.inputs + 1)..runs.len()).rev() {
+            // A small run costs a reader as much as a larger one.
+            let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
+            if newer >= NEWER_RATIO * bytes && spare_bytes > 0 {
+                oldest = Some(at);
+            }
+            newer += bytes;
+        }
+        if begun.is_none() && self.is_wasteful(runs, spare_bytes) {
+            oldest = Some(0);
+        }
+        let new = oldest.map(|output| Merge {
+            output,
+            inputs: runs.len() - output,
+            is_new: true,
+        });
+        new.or(begun)
+    }
+
+    /// Whether garbage is a large part of the index, or of the room that is left. Cleaning the log makes more of it.
+    fn is_wasteful(&self, runs: &[Run], spare_bytes: u64) -> bool {
+        let sum = |of: fn(&Arc<Table>) -> u64| runs.iter().flat_map(|run| &run.tables).map(of).sum::<u64>();
+        let (garbage, slots) = (sum(|table| table.summary.garbage), sum(|table| table.summary.slots));
+        let garbage_bytes = sum(|table| table.bytes()) / slots.max(1) * garbage;
+        garbage * GARBAGE_RATIO > slots || garbage_bytes > spare_bytes / 4
+    }
+
+    fn step(&self, runs: &[Run], merge: Merge, tables: u64) -> Result<(), IndexError> {
+        let inputs = &runs[merge.output + usize::from(!merge.is_new)..][..merge.inputs];
+        let mut writer = RunWriter::new(self);
+        let next = self.copy(inputs, &mut writer, tables)?;
+        let written = writer.finish()?;
+        let checkpoint = self.manifest();
+        // Checkpoints may have added runs since, behind all of these.
+        let mut runs = self.layers().runs.to_vec();
+        merge.advance(&mut runs, written, next);
+        self.write_manifest(checkpoint.as_ref(), &runs)?;
+        writer.keep();
+        let kept = numbers(&runs);
+        self.layers_mut().runs = runs.into();
+        drop(checkpoint);
+        for number in numbers(inputs).difference(&kept) {
+            self.folder.files.remove(&self.folder.table(*number))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the first keys of the inputs; returns the first that is left.
+    fn copy(&self, inputs: &[Run], writer: &mut RunWriter<'_>, tables: u64) -> Result<Option<Vec<u8>>, IndexError> {
+        let mut cursor = Merged::new(None, inputs, &[])?;
+        let mut merged = Vec::new();
+        for _ in 0..STEP_KEYS {
+            let Some((key, newest)) = cursor.now().filter(|_| writer.files_made() < tables) else {
+                break;
+            };
+            let is_large = |table: &&Arc<Table>| table.bytes() >= self.sizes.table_bytes / 4;
+            if let Some(table) = cursor.lone_table().filter(is_large).cloned() {
+                cursor = Merged::new(None, inputs, &after(&table.summary.last))?;
+                writer.add_table(table)?;
+                continue;
+            }
+            let hides = cursor.hides();
+            if newest.is_live() || hides {
+                newest.0.clone_into(&mut merged);
+                Slot::set_hides(&mut merged, hides);
+                writer.add(key, Slot(&merged))?;
+            }
+            cursor.advance()?;
+        }
+        Ok(cursor.now().map(|(key, _)| key.to_vec()))
+    }
+}
+
+impl Merge {
+    /// The keys of the inputs before `next` are in these tables now.
+    fn advance(self, runs: &mut Vec<Run>, written: Vec<Arc<Table>>, next: Option<Vec<u8>>) {
+        if self.is_new {
+            runs.insert(self.output, Run::new(Vec::new(), self.inputs));
+        }
+        runs[self.output].tables.extend(written);
+        let inputs = self.output + 1..=self.output + self.inputs;
+        if let Some(next) = next {
+            for input in &mut runs[inputs] {
+                input.tables = input.tables_from(&next).to_vec();
+                input.from.clone_from(&next);
+            }
+            return;
+        }
+        runs.drain(inputs);
+        runs[self.output].inputs = 0;
+        if runs[self.output].tables.is_empty() {
+            runs.remove(self.output);
+        }
+    }
+}

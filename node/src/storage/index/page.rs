@@ -1,0 +1,132 @@
+//! A page of a table: sorted keys with their values, which are searched in place.
+//!
+//! It has the number of keys, the bounds of its fields, and the fields: the prefix that all keys share, then the rest of each key
+//! and its value. Numbers take four bytes, little endian; bounds take two where the page is short enough.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+const COUNT_BYTES: usize = 4;
+
+/// Bytes that [`PageWriter`] made; their checksum was compared.
+#[derive(Clone)]
+pub(super) struct Page(pub(super) Bytes);
+
+fn bound_bytes(page_bytes: usize) -> usize {
+    if page_bytes <= usize::from(u16::MAX) { 2 } else { 4 }
+}
+
+/// Bytes before the fields.
+fn head_bytes(keys: usize, bound_bytes: usize) -> usize {
+    COUNT_BYTES + (2 * keys + 2) * bound_bytes
+}
+
+impl Page {
+    pub(super) fn len(&self) -> usize {
+        self.u32(0)
+    }
+
+    /// The number of the first key that is not below this one.
+    pub(super) fn seek(&self, key: &[u8]) -> usize {
+        let prefix = self.field(0);
+        let (begin, rest) = key.split_at(prefix.len().min(key.len()));
+        let (mut low, mut high) = (0, self.len());
+        match begin.cmp(prefix) {
+            Ordering::Less => return low,
+            Ordering::Greater => return high,
+            Ordering::Equal => {}
+        }
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.field(2 * middle + 1) < rest {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
+    }
+
+    /// A key, in two parts.
+    pub(super) fn key(&self, number: usize) -> [&[u8]; 2] {
+        [self.field(0), self.field(2 * number + 1)]
+    }
+
+    pub(super) fn value(&self, number: usize) -> &[u8] {
+        self.field(2 * number + 2)
+    }
+
+    fn field(&self, field: usize) -> &[u8] {
+        &self.0[self.bound(field)..self.bound(field + 1)]
+    }
+
+    fn bound(&self, field: usize) -> usize {
+        let width = bound_bytes(self.0.len());
+        let at = COUNT_BYTES + field * width;
+        match width {
+            2 => usize::from(u16::from_le_bytes([self.0[at], self.0[at + 1]])),
+            _ => self.u32(at),
+        }
+    }
+
+    fn u32(&self, at: usize) -> usize {
+        u32::from_le_bytes([0, 1, 2, 3].map(|byte| self.0[at + byte])) as usize
+    }
+}
+
+/// Takes keys in rising order.
+#[derive(Default)]
+pub(super) struct PageWriter {
+    data: Vec<u8>,
+    /// Where each key begins in them, where its value does, and where that ends.
+    rows: Vec<[usize; 3]>,
+    prefix: usize,
+}
+
+impl PageWriter {
+    /// Adds a key unless the page would be longer than `max_bytes`. Two always fit, so that a tree narrows towards its root.
+    pub(super) fn try_add(&mut self, key: &[u8], value: &[u8], max_bytes: usize) -> bool {
+        let shared = &self.data[..self.prefix];
+        let prefix = match self.rows.is_empty() {
+            true => key.len(),
+            false if key.starts_with(shared) => shared.len(),
+            false => shared.iter().zip(key).take_while(|(one, other)| one == other).count(),
+        };
+        let (begin, keys) = (self.data.len(), self.rows.len());
+        let end = begin + key.len() + value.len();
+        if keys >= 2 && head_bytes(keys + 1, 2) + end - keys * prefix > max_bytes {
+            return false;
+        }
+        self.prefix = prefix;
+        self.rows.push([begin, begin + key.len(), end]);
+        self.data.extend_from_slice(key);
+        self.data.extend_from_slice(value);
+        true
+    }
+
+    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + DoubleEndedIterator {
+        self.rows.iter().map(|[key, value, _]| &self.data[*key..*value])
+    }
+
+    /// Returns the page, which has a key, and begins another one.
+    pub(super) fn finish(&mut self) -> Vec<u8> {
+        let (keys, prefix) = (self.rows.len(), self.prefix);
+        let width = bound_bytes(head_bytes(keys, 2) + self.data.len() - (keys - 1) * prefix);
+        let mut out = Vec::with_capacity(head_bytes(keys, width) + self.data.len());
+        out.extend_from_slice(&keys.to_le_bytes()[..COUNT_BYTES]);
+        let rows = self.rows.iter();
+        let lengths = rows.flat_map(|[key, value, end]| [value - key - prefix, end - value]);
+        let mut bound = 0;
+        for length in [head_bytes(keys, width), prefix].into_iter().chain(lengths) {
+            bound += length;
+            out.extend_from_slice(&bound.to_le_bytes()[..width]);
+        }
+        out.extend_from_slice(&self.data[..prefix]);
+        for [key, _, end] in self.rows.drain(..) {
+            out.extend_from_slice(&self.data[key + prefix..end]);
+        }
+        self.data.clear();
+        self.prefix = 0;
+        out
+    }
+}
