@@ -23,15 +23,7 @@ use crate::register::{Accepted, OpId, Request, Value};
 use crate::row::BucketState;
 use crate::stamp::Stamp;
 
-/// May objects be written?
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Gate {
-    /// Yes. A gate that was never written is open.
-    #[default]
-    Open,
-    /// No: the bucket is being deleted, or is.
-    Closed,
-}
+pub use crate::row::Gate;
 
 /// A gate as one replica holds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

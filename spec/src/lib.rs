@@ -15,12 +15,11 @@
 extern crate alloc;
 
 pub mod block;
-pub mod comparison;
+pub mod digest;
 pub mod events;
 pub mod flaw;
 pub mod gate;
 pub mod layout;
-pub mod leaves;
 pub mod listing;
 pub mod machine;
 pub mod peer;
@@ -30,3 +29,15 @@ pub mod row;
 pub mod stamp;
 pub mod tombstone;
 pub mod trace;
+
+#[deprecated(note = "use `digest::comparison`")]
+#[doc(hidden)]
+pub mod comparison {
+    pub use crate::digest::comparison::*;
+}
+
+#[deprecated(note = "use `digest::leaves`")]
+#[doc(hidden)]
+pub mod leaves {
+    pub use crate::digest::leaves::*;
+}

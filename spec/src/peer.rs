@@ -9,15 +9,15 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::block;
-use crate::comparison::Summed;
+use crate::digest::comparison::Summed;
+use crate::digest::leaves::{Digest, Extent, Tree};
 use crate::flaw::Rules;
-use crate::gate::{Gate, GateState};
+use crate::gate::GateState;
 use crate::layout::{self, Admitted, Knowledge, LayoutMark, Partition, Refusal, View};
-use crate::leaves::{Digest, Extent, Tree};
 use crate::listing::Scanned;
 use crate::quorum::NodeId;
 use crate::register::{Cell, Purpose, Reply, Request, Served, Value};
-use crate::row::{BlockName, BlockReference, Row, RowKey, Summary, VersionId};
+use crate::row::{BlockName, BlockReference, Gate, Row, RowKey, Summary, VersionId};
 use crate::stamp::Stamp;
 
 /// A request from one node to another.

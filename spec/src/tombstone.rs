@@ -7,13 +7,13 @@
 //!
 //! What has to be true at the moment of forgetting, all of it found by checking that less will not do:
 //!
-//! - Every member of *every* active layout reported under the forgetter's very view that it holds the tombstone or
+//! - Every member of *every* active layout reported under the purging node's very view that it holds the tombstone or
 //!   something newer ([`report`], [`Reports`]). A majority is not enough: what is not there
 //!   can be filled by what was deleted. When the view changes reports are void, for a node that left and came back has
 //!   lost what it reported.
-//! - The forgetter is a replica of the newest layout, and has promised nothing above the tombstone: the promise would be
+//! - The purging node is a replica of the newest layout, and has promised nothing above the tombstone: the promise would be
 //!   forgotten with the row. A row with such a promise, or with a promise alone, is settled first ([`is_unsettled`]).
-//! - No sync is under way at the forgetter ([`Inward`]). What a majority agreed on when it was pulled may have been deleted
+//! - No sync is under way at the purging node ([`Inward`]). What a majority agreed on when it was pulled may have been deleted
 //!   and forgotten since, and a copy asks no floor: a new owner's rows are older than the floors that it was told.
 //!
 //! Reports that are true of one view stay true while that view is anybody's, so it does not matter who gathered them: a

@@ -24,7 +24,6 @@ use crate::register::{
 };
 use crate::row::{Address, BlockReference, Bucket, Row, VersionId, bucket_of};
 use crate::stamp::{Incarnation, Stamp};
-use crate::trace::{self, Made, Mention, Outcome, Traced, Values};
 
 /// A value that tells for which version it names blocks.
 pub trait Names: Value {
@@ -93,7 +92,7 @@ pub enum Finding<V> {
 /// An inquiry in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inquiry<V, R> {
-    subject: Proposed,
+    pub(crate) subject: Proposed,
     sets: ReplicaSets,
     round: u32,
     phase: Phase<V, R>,
@@ -220,20 +219,5 @@ impl<V: Names, R: Rules> Attempt<V> for Inquiry<V, R> {
 
     fn on_deadline(&self) -> Finding<V> {
         Finding::Unreached
-    }
-}
-
-impl<R: Rules> Traced for Inquiry<Row, R> {
-    fn made(&self, _: &mut Values) -> Made {
-        let Proposed { owner, version, until } = self.subject.clone();
-        Made::Inquiry { owner, version, until }
-    }
-
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &Finding<Row>, mention: &mut F) -> Outcome {
-        match outcome {
-            Finding::Dead(_) => Outcome::Dead,
-            Finding::Alive(value) => Outcome::Alive(trace::accepted(value, mention)),
-            Finding::Unreached => Outcome::Untold,
-        }
     }
 }

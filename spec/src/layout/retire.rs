@@ -1,6 +1,6 @@
 //! When the old owners of a partition are no longer needed, and when they may forget it.
 //!
-//! A node that synced a partition for a layout ([`super::Sync`]) says so to everybody; that stays true forever. Whoever
+//! A node that synced a partition for a layout ([`super::Sync`]) says so to everybody; that stays true forever. A node that
 //! has heard it from a majority of a layout's replicas holds a [`Certificate`]: every value acknowledged before is on a
 //! majority of that layout, so that the older ones are not needed for quorums any more. Raising the oldest active layout
 //! needs no quorum and no order, for coordinators that have not heard of it use more majorities than needed and are told.

@@ -7,9 +7,9 @@ use super::{
     Announcement, Certificate, Health, Knowledge, Layout, LayoutVersion, Partition, Pulled, Sources, Sync, SyncStep,
     is_set_apart, name_of,
 };
-use crate::comparison::Summary;
+use crate::digest::comparison::Summary;
+use crate::digest::leaves::{Leaf, LeafSet, Tree};
 use crate::flaw::Sound;
-use crate::leaves::{Leaf, LeafSet, Tree};
 use crate::quorum::NodeId;
 use crate::register::tests::Text;
 use crate::register::{Accepted, Cell, Content, OpId, Reply, Request};

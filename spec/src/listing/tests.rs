@@ -106,7 +106,7 @@ fn a_deletion_counts_only_gates_that_it_closed() {
     let sets = ReplicaSets::new(vec![vec![NodeId(1), NodeId(2), NodeId(3)]]);
     let closed = |time| Scanned {
         gate: GateState {
-            gate: crate::gate::Gate::Closed,
+            gate: crate::row::Gate::Closed,
             ballot: Stamp::new(time, 1),
         },
         ..scanned(vec![], None)

@@ -20,9 +20,7 @@ use super::message::{Fetch, Purpose, Reply, Request};
 use super::settle::{forgotten, settled};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
-use crate::row::Row;
 use crate::stamp::Stamp;
-use crate::trace::{self, Guarded, Made, Mention, Outcome, Traced, Values};
 
 /// What a conditional operation makes of the value it finds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,9 +56,9 @@ pub enum ConditionalOutcome<V> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Conditional<V, C, R> {
     sets: ReplicaSets,
-    op: OpId,
-    change: C,
-    until: u64,
+    pub(crate) op: OpId,
+    pub(crate) change: C,
+    pub(crate) until: u64,
     /// The ballot of the first proposal that was sent.
     first: Option<Stamp>,
     ballot: Stamp,
@@ -328,21 +326,5 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
         } else {
             ConditionalOutcome::Unknown
         }
-    }
-}
-
-impl<C: Change<Row> + Guarded, R: Rules> Traced for Conditional<Row, C, R> {
-    fn made(&self, values: &mut Values) -> Made {
-        let mut mention = |row: &Row| values.mention(row);
-        let swap = self.change.swap();
-        Made::Conditional {
-            op: self.op,
-            swap: swap.map(|swap| (swap.guard.clone(), trace::content(&swap.content, &mut mention))),
-            until: self.until,
-        }
-    }
-
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &ConditionalOutcome<Row>, mention: &mut F) -> Outcome {
-        Outcome::Conditional(trace::conditional(outcome, mention))
     }
 }

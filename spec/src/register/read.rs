@@ -15,9 +15,7 @@ use super::message::{Fetch, Reply, Request};
 use super::settle::{Settle, SettleOutcome};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
-use crate::row::Row;
 use crate::stamp::Stamp;
-use crate::trace::{self, Made, Mention, Outcome, Traced, Values};
 
 /// How a read ended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,7 +31,7 @@ pub enum ReadOutcome<V> {
 /// A read in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Read<V, R> {
-    fetch: Fetch,
+    pub(crate) fetch: Fetch,
     sets: ReplicaSets,
     rounds: u32,
     phase: Phase<V, R>,
@@ -263,21 +261,5 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
 
     fn on_deadline(&self) -> ReadOutcome<V> {
         ReadOutcome::Unreached
-    }
-}
-
-impl<R: Rules> Traced for Read<Row, R> {
-    fn made(&self, _: &mut Values) -> Made {
-        Made::Read { fetch: self.fetch }
-    }
-
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &ReadOutcome<Row>, mention: &mut F) -> Outcome {
-        Outcome::Read(match outcome {
-            ReadOutcome::Found(found) => {
-                ReadOutcome::Found(found.as_ref().map(|found| trace::accepted(found, mention)))
-            }
-            ReadOutcome::Gated => ReadOutcome::Gated,
-            ReadOutcome::Unreached => ReadOutcome::Unreached,
-        })
     }
 }

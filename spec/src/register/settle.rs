@@ -12,9 +12,7 @@ use super::cell::{Accepted, Content, OpId, Value};
 use super::message::{Purpose, Reply, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
-use crate::row::Row;
 use crate::stamp::Stamp;
-use crate::trace::{self, Made, Mention, Outcome, Traced, Values};
 
 /// How settling ended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -190,20 +188,5 @@ impl<V: Value, R: Rules> Attempt<V> for Settle<V, R> {
 
     fn on_deadline(&self) -> SettleOutcome<V> {
         SettleOutcome::Unreached
-    }
-}
-
-impl<R: Rules> Traced for Settle<Row, R> {
-    /// Only one that begins by itself is written down, and its rounds are numbered from one.
-    fn made(&self, _: &mut Values) -> Made {
-        Made::Settle
-    }
-
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &SettleOutcome<Row>, mention: &mut F) -> Outcome {
-        Outcome::Settle(match outcome {
-            SettleOutcome::Settled(value) => SettleOutcome::Settled(trace::accepted(value, mention)),
-            SettleOutcome::Gated => SettleOutcome::Gated,
-            SettleOutcome::Unreached => SettleOutcome::Unreached,
-        })
     }
 }

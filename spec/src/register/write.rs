@@ -13,9 +13,7 @@ use super::cell::{Accepted, Content, OpId, Value};
 use super::message::{Reply, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
-use crate::row::Row;
 use crate::stamp::Stamp;
-use crate::trace::{self, Made, Mention, Outcome, Traced, Values};
 
 /// What a write that met something newer does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -43,11 +41,11 @@ pub enum WriteOutcome {
 /// An unconditional PUT or DELETE in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Write<V, R> {
-    mode: WriteMode,
+    pub(crate) mode: WriteMode,
     sets: ReplicaSets,
-    op: OpId,
-    content: Content<V>,
-    until: u64,
+    pub(crate) op: OpId,
+    pub(crate) content: Content<V>,
+    pub(crate) until: u64,
     ballot: Stamp,
     round: Round<Taken>,
     rules: PhantomData<R>,
@@ -152,20 +150,5 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
 
     fn on_deadline(&self) -> WriteOutcome {
         WriteOutcome::Unknown
-    }
-}
-
-impl<R: Rules> Traced for Write<Row, R> {
-    fn made(&self, values: &mut Values) -> Made {
-        Made::Write {
-            mode: self.mode,
-            op: self.op,
-            content: trace::content(&self.content, &mut |row| values.mention(row)),
-            until: self.until,
-        }
-    }
-
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &WriteOutcome, _: &mut F) -> Outcome {
-        Outcome::Write(*outcome)
     }
 }

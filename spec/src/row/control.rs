@@ -90,3 +90,13 @@ pub enum KeyRights {
     /// Nothing.
     None,
 }
+
+/// May objects be written? The rules are in [`crate::gate`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Gate {
+    /// Yes. A gate that was never written is open.
+    #[default]
+    Open,
+    /// No: the bucket is being deleted, or is.
+    Closed,
+}

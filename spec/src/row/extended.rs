@@ -9,11 +9,11 @@ use alloc::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Gate;
 use super::blob::Blob;
 use super::control::{AccessKey, Bucket};
 use super::object::{Inline, Object};
 use super::upload::{Part, Upload};
-use crate::gate::Gate;
 
 /// A row of one of the first kinds, and more.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -15,13 +15,15 @@ mod upload;
 
 use serde::{Deserialize, Serialize};
 
+use crate::register::Value;
+
 pub use address::{
     Address, BucketId, FORGETTABLE, ObjectKey, Placement, RowKey, UploadId, bucket_of, gate_of, is_forgettable,
     successor,
 };
 pub use annotation::Annotation;
 pub use blob::Blob;
-pub use control::{AccessKey, Bucket, BucketName, BucketState, Entry, Grant, KeyRights};
+pub use control::{AccessKey, Bucket, BucketName, BucketState, Entry, Gate, Grant, KeyRights};
 pub use extended::{Base, Document, Extended};
 pub use object::{
     Block, BlockName, BlockReference, Body, Inline, Manifest, NeededBy, Object, Page, PageRef, PartRef, VersionId,
@@ -29,9 +31,6 @@ pub use object::{
 pub use summary::Summary;
 pub use swap::{Condition, Guard, Match, Swap};
 pub use upload::{Completion, Part, Upload, UploadState};
-
-use crate::gate::Gate;
-use crate::register::Value;
 
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

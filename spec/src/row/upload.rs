@@ -52,7 +52,7 @@ pub struct Completion {
     pub asked: [u8; 32],
     /// The object as it will be.
     pub object: Object,
-    /// The stamp under which whoever holds the claim writes the object row unconditionally. Another try claims again,
+    /// The stamp under which the holder of the claim writes the object row unconditionally. Another try claims again,
     /// with another stamp, so that a late attempt of an overtaken one changes nothing.
     pub stamp: Stamp,
     /// Microseconds: the object row is proposed under no later stamp.

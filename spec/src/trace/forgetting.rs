@@ -35,7 +35,7 @@ pub struct ReportStep {
     pub held: Vec<(RowKey, Stamp)>,
 }
 
-/// A forgetter judged by what was reported which tombstones can go.
+/// Tombstone GC judged by what was reported which tombstones can go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JudgedStep {
     /// The partition of the rows.

@@ -12,22 +12,31 @@
 mod attempt;
 mod blocks;
 mod deletion;
-mod door;
 mod election;
+mod fencing;
 mod forgetting;
 mod layouts;
 mod pages;
 mod scans;
+mod traced;
 mod values;
 mod watched;
 
 use serde::{Deserialize, Serialize};
 
+use crate::gate::GateState;
+use crate::layout::{Admitted, LayoutVersion, Partition, View};
+use crate::peer::StoredRow;
+use crate::quorum::NodeId;
+use crate::register::{Cell, Reply, Request, Served};
+use crate::row::{Row, RowKey};
+use crate::stamp::Stamp;
+
 pub use attempt::{AttemptRun, Event, Guarded, Input, Made, Outcome, Traced};
 pub use blocks::{DeleteStep, FateStep, KeepRun, PlaceRun, PullEvent, PullRun, Release, ReleaseStep};
 pub use deletion::DeletionRun;
-pub use door::{Openness, RefusedStep, Shown, TurnedAway};
 pub use election::{Candidate, ElectionRun, ElectorStep, elected};
+pub use fencing::{Openness, RefusedStep, Shown, TurnedAway};
 pub use forgetting::{ForgottenRow, Grounds, JudgedRow, JudgedStep, RaisedFloor, ReportStep};
 pub use layouts::{ClearedStep, LayoutsKnown, LayoutsStep};
 pub use pages::{
@@ -40,13 +49,6 @@ pub use watched::{Notes, Run, Sink, Watched};
 
 pub use crate::block::{KeepEvent, Placed};
 pub use crate::gate::DeletionInput;
-use crate::gate::GateState;
-use crate::layout::{Admitted, LayoutVersion, Partition, View};
-use crate::peer::StoredRow;
-use crate::quorum::NodeId;
-use crate::register::{Cell, Reply, Request, Served};
-use crate::row::{Row, RowKey};
-use crate::stamp::Stamp;
 
 /// How a file of a trace begins. The last byte is the version of what follows.
 pub const MAGIC: [u8; 8] = *b"TRELTRC\x07";
@@ -77,7 +79,7 @@ pub enum Record<S = RowStep> {
     Forgotten(ForgottenRow),
     /// A replica reported what it holds, so that others may forget tombstones.
     Reported(ReportStep),
-    /// A forgetter judged what replicas reported.
+    /// Tombstone GC judged what replicas reported.
     Judged(JudgedStep),
     /// A sync raised a replica's floor.
     Raised(RaisedFloor),

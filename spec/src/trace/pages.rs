@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::values::{accepted, cell, reply, request};
 use super::{Notes, Record, Run};
+use crate::digest::leaves::Extent;
 use crate::flaw::Rules;
 use crate::layout::{Announcement, Partition, Pulled, Sources, Sync, SyncInput as Input, SyncStep, View};
-use crate::leaves::Extent;
 use crate::listing::{Counted, Listing, ListingStep, Page, Scanned};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{Accepted, Ask, Cell, Reply, Value};

@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::door::Shown;
+use super::fencing::Shown;
 use super::pages::{Omitted, Shape};
 use super::values::cell;
+use crate::digest::leaves::Extent;
 use crate::gate::GateState;
 use crate::layout::{Admitted, LayoutVersion, Partition, View};
-use crate::leaves::Extent;
 use crate::register::Cell;
 use crate::row::RowKey;
 use crate::stamp::Stamp;

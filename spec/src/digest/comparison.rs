@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::leaves::{Digest, Leaf, LeafSet, Tree};
+use super::leaves::{Digest, Leaf, LeafSet, Tree};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
 

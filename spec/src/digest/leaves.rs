@@ -2,7 +2,7 @@
 //! many leaves; a leaf's digest is made of what fell into it, and the root of all leaves.
 //!
 //! Replicas compare roots. Where these differ they compare leaves, and what is then synced are the leaves that differ
-//! ([`crate::comparison`]). Into which leaf a row falls follows from its key alone, so that all replicas agree on it no
+//! ([`crate::digest::comparison`]). Into which leaf a row falls follows from its key alone, so that all replicas agree on it no
 //! matter what else they hold; and from the key's hash, so that leaves are of one size although keys are alike, and a
 //! root over a thousand of them needs no level between.
 //!
