@@ -4,7 +4,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::c6_transition::OVERLAP;
+use super::layout::c6_transition::OVERLAP;
 use super::{Claim, Mutant, Size, told};
 use crate::operations::coordinator::Outcome;
 use crate::operations::listing::Suspects;

@@ -5,7 +5,7 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 use trellis_spec::stamp::Stamp;
 
-use super::c6_transition::{self, OVERLAP, transit};
+use super::layout::c6_transition::{self, OVERLAP, transit};
 use super::{Claim, Mutant, Size};
 use crate::worlds::rows::{Action, Clocks, Collection, Entrance, Resend, State, World};
 

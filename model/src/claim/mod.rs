@@ -6,20 +6,12 @@
 mod c10_blocks;
 mod c11_listing;
 mod c12_deletion;
-mod c13_force;
 mod c14_events;
-mod c1_read_after_write;
-mod c2_read_after_read;
-mod c3_unconditional;
-mod c4_conditional;
-mod c5_told_right;
-mod c6_transition;
-mod c7_copies;
-mod c8_moves_on;
 mod c9_tombstones;
 mod durable;
-mod elect;
+mod layout;
 mod progress;
+mod register;
 pub mod transcript;
 mod whole;
 
@@ -30,21 +22,21 @@ use crate::worlds::rows::State;
 /// All claims.
 pub fn all() -> Vec<Claim> {
     let mut claims = vec![
-        c1_read_after_write::claim(),
-        c2_read_after_read::claim(),
-        c3_unconditional::claim(),
-        c4_conditional::claim(),
-        c5_told_right::claim(),
-        c6_transition::claim(),
-        c7_copies::claim(),
-        c8_moves_on::claim(),
+        register::c1_read_after_write::claim(),
+        register::c2_read_after_read::claim(),
+        register::c3_unconditional::claim(),
+        register::c4_conditional::claim(),
+        register::c5_told_right::claim(),
+        layout::c6_transition::claim(),
+        layout::c7_copies::claim(),
+        layout::c8_moves_on::claim(),
         c9_tombstones::claim(),
         c10_blocks::claim(),
         c11_listing::claim(),
         c12_deletion::claim(),
-        c13_force::claim(),
+        layout::c13_force::claim(),
         c14_events::claim(),
-        elect::claim(),
+        layout::elect::claim(),
         durable::claim(),
         whole::claim(),
         progress::claim(),

@@ -10,9 +10,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use trellis_spec::comparison::Summary;
+use trellis_spec::digest::comparison::Summary;
+use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{GatedRow, Pulled, Refusal, Sources};
-use trellis_spec::leaves::Tree;
 use trellis_spec::listing::Scanned;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Ask, Attempt, Audience, Reply, Request, Step};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use trellis_spec::comparison::Summary;
+use trellis_spec::digest::comparison::Summary;
+use trellis_spec::digest::leaves::{Leaf, LeafSet, Tree};
 use trellis_spec::flaw::Rules;
 use trellis_spec::layout::{Compared, GatedRow, Pulled, Sync, SyncStep};
-use trellis_spec::leaves::{Leaf, LeafSet, Tree};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Audience;
 use trellis_spec::stamp::Stamp;

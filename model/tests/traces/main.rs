@@ -12,14 +12,19 @@ mod scans;
 
 use std::cell::RefCell;
 
+use elections::{deletion, election, elector, prepare};
+use entry::{Entry, part};
+use fencing::{known, refused, shown};
+use pages::{listing, sync};
+use scans::{pull, scan};
 use trellis_model::trace::{Part, Replayed, replay};
+use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::flaw::Sound;
 use trellis_spec::gate::{Deletion, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped};
 use trellis_spec::layout::{
     self, Announcement, Election, Heard, Knowledge, Layout, LayoutMark, LayoutVersion, News, Nominate, Partition,
     Refusal, Sources, Sync, SyncStep, Tiding, View, pulled_rows, serve_elector,
 };
-use trellis_spec::leaves::{Extent, LeafSet};
 use trellis_spec::listing::{Counted, Listing, ListingStep, Scanned};
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -35,12 +40,6 @@ use trellis_spec::trace::{
     Outcome, PageOf, PageStep, Reading, Record, RefusedStep, Replacement, RowStep, Run, Shown, Sink, SyncEvent,
     SyncInput, SyncRun, Traced, TurnedAway, Values, Watched,
 };
-
-use elections::{deletion, election, elector, prepare};
-use entry::{Entry, part};
-use fencing::{known, refused, shown};
-use pages::{listing, sync};
-use scans::{pull, scan};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const KNOWN: usize = 1;

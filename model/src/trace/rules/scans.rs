@@ -1,7 +1,7 @@
 //! Pages that replicas showed, taken again: in order, within what was asked for, told as the rule says; and the rows as
 //! their steps left them ([`Rows::shown`]).
 
-use trellis_spec::leaves::Extent;
+use trellis_spec::digest::leaves::Extent;
 use trellis_spec::peer::scanned_rows;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;

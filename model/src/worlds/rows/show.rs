@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::{Refusal, View};
-use trellis_spec::leaves::Digest;
 use trellis_spec::register::{Accepted, Cell, Content, OpId, Reply, Request};
 use trellis_spec::stamp::Stamp;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use trellis_spec::comparison::Summary;
+use trellis_spec::digest::comparison::Summary;
+use trellis_spec::digest::leaves::Tree;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::{Pulled, Refusal, View, name_of, pulled_rows};
-use trellis_spec::leaves::Tree;
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::StoredRow;
 use trellis_spec::register::{Audience, Cell, Fetch, Reply, Request, Served};

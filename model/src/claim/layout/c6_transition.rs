@@ -4,7 +4,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, told};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
 use crate::worlds::rows::search::invariant;
@@ -12,10 +12,10 @@ use crate::worlds::rows::{Clocks, Comparing, Entropy, Settlers, State, World};
 use crate::worlds::rules::without;
 
 /// Where nodes stay, and where all but one go.
-pub(super) const OVERLAP: [&[u8]; 2] = [&[0, 1, 2], &[1, 2, 3]];
-pub(super) const EXCHANGE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
+pub(crate) const OVERLAP: [&[u8]; 2] = [&[0, 1, 2], &[1, 2, 3]];
+pub(crate) const EXCHANGE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C6",
         sentence: "C1 to C5 hold across any number of layouts that follow each other, overlap, and come back.",
@@ -110,7 +110,7 @@ pub(super) fn claim() -> Claim {
 }
 
 /// A world in which these layouts follow each other, with the invariants of layouts.
-pub(super) fn transit(world: &mut World, layouts: &[&[u8]]) {
+pub(crate) fn transit(world: &mut World, layouts: &[&[u8]]) {
     world.mode = WriteMode::Strict;
     world.clocks = Clocks::InOrder;
     world.transit(layouts);
@@ -132,31 +132,31 @@ fn last_alone(world: &World, state: &State) -> bool {
     state.columns.iter().any(|column| column.seat.view.lo.0 == last)
 }
 
-pub(super) fn one(world: &mut World) {
+pub(crate) fn one(world: &mut World) {
     transit(world, &[&[0], &[1]]);
 }
 
-pub(super) fn one_more(world: &mut World) {
+pub(crate) fn one_more(world: &mut World) {
     transit(world, &[&[0], &[0, 1]]);
 }
 
 /// The same where syncs find out what they need not pull.
-pub(super) fn compared(world: &mut World, set: fn(&mut World)) {
+pub(crate) fn compared(world: &mut World, set: fn(&mut World)) {
     set(world);
     world.comparing = Comparing::First;
 }
 
-pub(super) fn two(world: &mut World) {
+pub(crate) fn two(world: &mut World) {
     transit(world, &[&[0, 1], &[1, 2]]);
     world.settlers = Settlers::OneAtATime;
 }
 
-pub(super) fn overlap(world: &mut World) {
+pub(crate) fn overlap(world: &mut World) {
     transit(world, &OVERLAP);
 }
 
 /// One node settles at a time.
-pub(super) fn calm_overlap(world: &mut World) {
+pub(crate) fn calm_overlap(world: &mut World) {
     overlap(world);
     world.settlers = Settlers::OneAtATime;
 }
@@ -173,11 +173,11 @@ fn careless(world: &mut World) {
     world.protocol = without(Flaw::SyncIgnoresPromises);
 }
 
-pub(super) fn exchange(world: &mut World) {
+pub(crate) fn exchange(world: &mut World) {
     transit(world, &EXCHANGE);
 }
 
-pub(super) fn calm_exchange(world: &mut World) {
+pub(crate) fn calm_exchange(world: &mut World) {
     exchange(world);
     world.settlers = Settlers::OneAtATime;
 }
@@ -194,11 +194,11 @@ fn fewer_copies(world: &mut World) {
     transit(world, &[&[0, 1, 2], &[0, 1]]);
 }
 
-pub(super) fn three(world: &mut World) {
+pub(crate) fn three(world: &mut World) {
     transit(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]]);
 }
 
-pub(super) fn there_and_back(world: &mut World) {
+pub(crate) fn there_and_back(world: &mut World) {
     transit(world, &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]]);
 }
 
@@ -208,7 +208,7 @@ fn contended(world: &mut World) {
 }
 
 /// The same where unconditional writes that meet something newer try again, as nodes let them by default.
-pub(super) fn available(world: &mut World, set: fn(&mut World)) {
+pub(crate) fn available(world: &mut World, set: fn(&mut World)) {
     set(world);
     world.mode = WriteMode::Available;
     world.claims.push(Property::sometimes(

@@ -4,11 +4,11 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, told};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Witness, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C1",
         sentence: "A read that starts after a write was acknowledged returns that write or a later one.",

@@ -3,11 +3,11 @@
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, told};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::World;
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "elect",
         sentence: "A layout's number has one content: of several candidates one is told that it is elected, and the others \

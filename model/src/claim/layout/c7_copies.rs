@@ -5,10 +5,10 @@ use trellis_spec::flaw::Flaw;
 use super::c6_transition::{
     available, calm_exchange, calm_overlap, compared, exchange, one_more, overlap, there_and_back, three, transit, two,
 };
-use super::{Claim, Mutant, Size};
+use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::rows::{DiskLoss, Disks, Settlers, Snapshots, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C7",
         sentence: "Every acknowledged value, or a newer one, is on a majority of the oldest active layout (I3), and at every \

@@ -4,11 +4,11 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::{Claim, Mutant, Size};
+use crate::claim::{Claim, Mutant, Size};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{State, Witness, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C2",
         sentence: "A read that starts after another read was answered returns that value or a later one.",

@@ -4,11 +4,11 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 
 use super::c6_transition::transit;
-use super::{Claim, Mutant, Size};
+use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::rows::search::drain::it_moves_on;
 use crate::worlds::rows::{State, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C13",
         sentence: "A layout is forced when nodes are gone for good. Where a majority of the oldest active layout is left, C6, \

@@ -5,11 +5,11 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use super::c6_transition::{EXCHANGE, OVERLAP, compared, transit};
-use super::{Claim, Mutant, Size};
+use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::rows::search::drain::it_moves_on;
 use crate::worlds::rows::{Collection, Settlers, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C8",
         sentence: "While a minority of each layout is dead: from every state the live nodes alone make the newest layout \

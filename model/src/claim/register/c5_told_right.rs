@@ -4,11 +4,11 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, told};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Clocks, Deadlines, Op, Progress, Restamp, State, World};
 
-pub(super) fn claim() -> Claim {
+pub(crate) fn claim() -> Claim {
     Claim {
         name: "C5",
         sentence: "A success of a conditional write means that its condition held when it took effect, a refusal that it \
