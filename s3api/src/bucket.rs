@@ -4,7 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::rate::Rate;
 use crate::object::Timestamp;
 
 /// The public half of a key pair; it names an account.
@@ -124,11 +123,6 @@ pub fn access(caller: &Caller, bucket: &BucketInfo) -> Access {
     }
 }
 
-/// Whether `caller` may read those objects in `bucket` whose names it knows.
-pub fn may_get(caller: &Caller, bucket: &BucketInfo) -> bool {
-    bucket.is_public() || access(caller, bucket).allows(Action::Read)
-}
-
 impl BucketInfo {
     /// Whether everybody may read its objects.
     pub fn is_public(&self) -> bool {
@@ -215,6 +209,34 @@ impl fmt::Display for AccessKey {
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(…)")
+    }
+}
+
+/// The most that an access key may ask of one server in a second; 0 is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rate {
+    /// Requests. Nothing: as many as the server lets all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u64>,
+    /// Bytes of bodies, in both directions. Nothing: as many as the server lets all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+impl Rate {
+    /// Is nothing said, so that the server's own limits count?
+    pub fn is_unsaid(&self) -> bool {
+        *self == Rate::default()
+    }
+
+    /// The limits that count where `default` stands for those that are not set.
+    pub(crate) fn or(self, default: Rate) -> Rate {
+        let limit = |own: Option<u64>, default: Option<u64>| own.or(default).filter(|limit| *limit > 0);
+        Rate {
+            requests: limit(self.requests, default.requests),
+            bytes: limit(self.bytes, default.bytes),
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! What can go wrong in a store, grouped by whose turn it is next.
 
-use crate::body::BodyError;
-use crate::settings::quota::Exceeded;
+use crate::checksum::Algorithm;
 
 /// The refusal or failure of a store operation.
 ///
@@ -54,7 +53,7 @@ pub enum StoreError {
     /// The object would become larger than [`crate::object::OBJECT_MAX_BYTES`].
     #[error("the object would exceed the largest allowed size")]
     EntityTooLarge,
-    /// The object has [`crate::object::annotations::ANNOTATIONS_MAX`] annotations already.
+    /// The object has [`crate::store::annotations::ANNOTATIONS_MAX`] annotations already.
     #[error("the object has as many annotations as it can have")]
     TooManyAnnotations,
     /// The request contradicts what was agreed on earlier, for example another checksum algorithm than the upload's.
@@ -100,4 +99,53 @@ pub enum StoreError {
     /// An invariant of the store is broken. The text goes to the log, not to the client.
     #[error("internal error: {0}")]
     Internal(String),
+}
+
+/// Why a body did not end cleanly. In every case the store keeps nothing of it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// It ended before its announced length.
+    #[error("the body ended before its announced length")]
+    Incomplete,
+    /// It is longer than announced.
+    #[error("the body is longer than announced")]
+    TooLong,
+    /// It is larger than one request may be.
+    #[error("the body is larger than allowed")]
+    TooLarge,
+    /// Its MD5 is not the announced one.
+    #[error("the Content-MD5 you specified did not match what we received")]
+    Md5Mismatch,
+    /// Its checksum is not the announced one.
+    #[error("the {name} you specified did not match the calculated checksum", name = .0.name())]
+    ChecksumMismatch(Algorithm),
+    /// Its SHA-256 is not the signed one.
+    #[error("the provided 'x-amz-content-sha256' header does not match what was computed")]
+    PayloadHashMismatch,
+    /// A chunk does not bear the right signature.
+    #[error("the signature of a chunk does not match")]
+    ChunkSignatureMismatch,
+    /// The chunk framing or the trailers cannot be read.
+    #[error("the chunked body is malformed: {0}")]
+    Malformed(String),
+    /// The client went silent for too long.
+    #[error("the client sent nothing for too long")]
+    TimedOut,
+    /// The object that is copied cannot be read to its end.
+    #[error("the source of the copy cannot be read: {0}")]
+    Source(String),
+    /// The connection broke.
+    #[error("the connection broke: {0}")]
+    Disconnected(String),
+}
+
+/// Why a write is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Exceeded {
+    /// There would be more objects than this.
+    #[error("it may hold {0} objects at most")]
+    Objects(u64),
+    /// They would have more bytes than this.
+    #[error("it may hold {0} bytes at most")]
+    Bytes(u64),
 }

@@ -1,6 +1,6 @@
 """What S3 knows, in a few lines for each operation: made from the service model that botocore ships.
 
-`python service_model.py` prints `s3api/src/s3/service-model.txt`, from which the front door learns which headers and
+`python service_model.py` prints `s3api/src/routing/service-model.txt`, from which the front door learns which headers and
 parameters it must not ignore. It is made again when botocore is updated; `boto3_suite.py` says when that is due.
 """
 

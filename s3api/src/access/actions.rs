@@ -244,7 +244,7 @@ impl Facts for Nothing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::s3::table::TABLE;
+    use crate::routing::table::TABLE;
 
     #[test]
     fn every_operation_has_an_action() {

@@ -21,50 +21,15 @@ pub mod rate;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-use std::sync::OnceLock;
-
-use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, EVERYONE, access};
+use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, access};
 use crate::object::Metadata;
-use crate::object::tags::Tags;
-use crate::settings::lifecycle::Lifecycle;
-use crate::settings::website::Website;
-use crate::settings::{Setting, Settings};
 use acl::{ACL, Acl};
 use facts::Facts;
 use policy::{Deed, Opinion, Policy};
 
-/// Whether everybody, or everybody with any access key, may read, list or write something by the rules of the bucket, or read
-/// its objects as a website. Single objects can be public in a bucket that is not.
-pub fn is_public(bucket: &BucketInfo, settings: &Settings) -> bool {
-    let rules = settings.rules(bucket);
-    let by_grant = bucket
-        .grants
-        .iter()
-        .any(|grant| grant.key.as_str() == EVERYONE && grant.access != Access::None);
-    let by_policy = match &rules.policy {
-        PolicyRule::Known { is_public, .. } => *is_public,
-        PolicyRule::None | PolicyRule::Unreadable => false,
-    };
-    let by_list = rules.uses_lists() && !rules.block.ignore_acls && rules.acl.as_ref().is_some_and(Acl::is_public);
-    let is_redirect = |document: &str| matches!(Website::read(document), Ok(Website::Elsewhere(_)));
-    let by_website = settings
-        .get(Setting::Website)
-        .is_some_and(|document| !is_redirect(document));
-    by_list || ((by_grant || by_policy || by_website) && !rules.block.restrict_buckets)
-}
-
 /// Who owns an object or upload, by what is kept beside it; nothing if it is the owner of the bucket.
 pub fn owner_of(metadata: &Metadata) -> Option<AccessKey> {
     metadata.beside.get(ACL).and_then(|text| Acl::parse(text))?.owner
-}
-
-/// The access keys that the policy of a bucket names, each once.
-pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<AccessKey> {
-    match &settings.rules(bucket).policy {
-        PolicyRule::Known { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
-        PolicyRule::None | PolicyRule::Unreadable => BTreeSet::new(),
-    }
 }
 
 /// What the owner of a bucket has set about who may do what, parsed once for each change.
@@ -109,13 +74,6 @@ pub(crate) enum Ownership {
     BucketOwnerEnforced,
     BucketOwnerPreferred,
     ObjectWriter,
-}
-
-/// The rules of a bucket, kept beside the documents that they were read from.
-#[derive(Debug, Default)]
-pub(crate) struct Parsed {
-    rules: OnceLock<Rules>,
-    lifecycle: OnceLock<Option<Lifecycle>>,
 }
 
 /// What is known of the object that a request is about.
@@ -223,35 +181,6 @@ pub(crate) fn is_about_policy(action: &str) -> bool {
 }
 
 impl Rules {
-    fn of(settings: &Settings, bucket: &BucketInfo) -> Rules {
-        let policy = match settings
-            .get(Setting::Policy)
-            .map(|text| Policy::parse(text, &bucket.name))
-        {
-            None => PolicyRule::None,
-            Some(Ok(mut policy)) => {
-                if let Some(names) = settings.get(Setting::PolicyKeys).and_then(Tags::decode) {
-                    policy.resolve(&names);
-                }
-                PolicyRule::Known {
-                    is_public: policy.is_public(),
-                    policy,
-                }
-            }
-            Some(Err(_)) => PolicyRule::Unreadable,
-        };
-        // What cannot be read here was set by a later version; it counts as the strictest that it could be.
-        let block = settings.get(Setting::PublicAccessBlock);
-        let ownership = settings.get(Setting::Ownership);
-        let enforced = Ownership::BucketOwnerEnforced;
-        Rules {
-            policy,
-            block: block.map_or(Block::default(), |text| Block::parse(text).unwrap_or(Block::ALL)),
-            ownership: ownership.map(|text| Ownership::parse(text).unwrap_or(enforced)),
-            acl: settings.get(Setting::Acl).and_then(Acl::parse),
-        }
-    }
-
     /// Whether the access control list of the bucket lets the caller write objects.
     pub(crate) fn lists_let_write(&self, caller: &Caller) -> bool {
         let allows = |acl: &Acl| acl.allows(caller, "PutObject", false, self.block.ignore_acls);
@@ -273,35 +202,8 @@ impl Rules {
     }
 }
 
-impl Parsed {
-    pub(crate) fn rules(&self, settings: &Settings, bucket: &BucketInfo) -> &Rules {
-        self.rules.get_or_init(|| Rules::of(settings, bucket))
-    }
-
-    pub(crate) fn lifecycle(&self, settings: &Settings) -> Option<&Lifecycle> {
-        let parse = || Lifecycle::parse(settings.get(Setting::Lifecycle)?);
-        self.lifecycle.get_or_init(parse).as_ref()
-    }
-}
-
-/// A copy may be changed, so it begins without.
-impl Clone for Parsed {
-    fn clone(&self) -> Parsed {
-        Parsed::default()
-    }
-}
-
-/// The documents alone say whether settings are the same.
-impl PartialEq for Parsed {
-    fn eq(&self, _: &Parsed) -> bool {
-        true
-    }
-}
-
-impl Eq for Parsed {}
-
 impl Block {
-    const ALL: Block = Block {
+    pub(crate) const ALL: Block = Block {
         block_acls: true,
         ignore_acls: true,
         block_policy: true,
@@ -324,7 +226,7 @@ impl Block {
         on.collect::<Vec<_>>().join(",")
     }
 
-    fn parse(text: &str) -> Option<Block> {
+    pub(crate) fn parse(text: &str) -> Option<Block> {
         let mut block = Block::default();
         for name in text.split(',').filter(|name| !name.is_empty()) {
             match name {

@@ -9,7 +9,7 @@ use super::facts::{Facts, Key, Source};
 use super::json::Json;
 use super::pattern::{Case, Pattern, Wildcards};
 use crate::bucket::{BucketName, Caller};
-use crate::object::tags::Tags;
+use crate::tags::Tags;
 
 /// The longest policy.
 pub(crate) const POLICY_MAX_BYTES: usize = 20 << 10;

@@ -9,30 +9,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::http::connection::activity::now;
-use crate::s3::fault::{Code, Fault};
+use crate::http::fault::{Code, Fault};
+
+pub use crate::bucket::Rate;
 
 /// Keys of which it is known what they used. When there are more, those that ask for nothing now are forgotten.
 const KEYS_MAX: usize = 10_000;
 const IDLE: Duration = Duration::from_secs(60);
 /// Requests and bytes are counted in billionths, for time passes in nanoseconds.
 const ONE: u128 = 1_000_000_000;
-
-/// The most that an access key may ask of one server in a second; 0 is no limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Rate {
-    /// Requests. Nothing: as many as the server lets all keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requests: Option<u64>,
-    /// Bytes of bodies, in both directions. Nothing: as many as the server lets all keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
-}
 
 /// What access keys may ask of this server, and what they did.
 #[derive(Debug, Default)]
@@ -55,22 +44,6 @@ struct Used {
     bytes: u128,
     at: Instant,
     refused: u64,
-}
-
-impl Rate {
-    /// Is nothing said, so that the server's own limits count?
-    pub fn is_unsaid(&self) -> bool {
-        *self == Rate::default()
-    }
-
-    /// The limits that count where `default` stands for those that are not set.
-    fn or(self, default: Rate) -> Rate {
-        let limit = |own: Option<u64>, default: Option<u64>| own.or(default).filter(|limit| *limit > 0);
-        Rate {
-            requests: limit(self.requests, default.requests),
-            bytes: limit(self.bytes, default.bytes),
-        }
-    }
 }
 
 impl Rates {

@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use super::facts::tests::Said;
 use super::policy::{Deed, Policy};
 use super::*;
-use crate::bucket::{AccessKey, BucketId, BucketName, Grant};
+use crate::bucket::{AccessKey, BucketId, BucketName, EVERYONE, Grant};
 use crate::object::Timestamp;
-use crate::settings::SettingsChange;
+use crate::settings::access::is_public;
+use crate::settings::{Setting, Settings, SettingsChange};
 
 type Facts<'f> = &'f [(&'f str, &'f [&'f str])];
 

@@ -16,7 +16,8 @@ use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use sha2::{Digest as _, Sha256};
 
 use super::{ChunkSigner, Trailer};
-use crate::body::{BodyError, ByteSource};
+use crate::body::ByteSource;
+use crate::error::BodyError;
 
 /// The longest line that announces a chunk: a length and a signature.
 const CHUNK_LINE_MAX_BYTES: usize = 1024;

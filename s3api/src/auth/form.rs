@@ -8,9 +8,9 @@ use super::signature::SigningKey;
 use super::{version_2, wrong_in};
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::http::clock::WallTime;
+use crate::http::fault::{Code, Fault};
 use crate::http::form::Fields;
 use crate::object::PUT_MAX_BYTES;
-use crate::s3::fault::{Code, Fault};
 
 /// What makes a form a signed one, in the order in which S3 misses it, and the policy.
 const VERSION_2: [&str; 3] = ["AWSAccessKeyId", "Signature", "Policy"];

@@ -19,13 +19,14 @@ use hyper::http::request::Parts;
 
 use crate::bucket::{AccessKey, Caller, Credential, Secret};
 use crate::http::clock::{self, WallTime};
+use crate::http::fault::{Code, Fault};
 use crate::http::uri::Query;
-use crate::s3::fault::{Code, Fault};
 use payload::UNSIGNED;
-pub(super) use payload::{Payload, Trailer};
 use scheme::{AnyClaim, Claim, Place};
-pub(super) use signature::ChunkSigner;
 use signature::{Scope, SigningKey};
+
+pub(super) use payload::{Payload, Trailer};
+pub(super) use signature::ChunkSigner;
 
 const HASH_HEADER: &str = "x-amz-content-sha256";
 /// The `x-amz-` headers that need no signature, since no operation reads them: the first can only demand more of the body,

@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 use super::chunked;
 use super::signature::ChunkSigner;
 use crate::body::ByteSource;
+use crate::http::fault::{Code, Fault};
 use crate::object::unhex;
-use crate::s3::fault::{Code, Fault};
 
 /// What stands for a body that is not covered by the signature.
 pub(super) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";

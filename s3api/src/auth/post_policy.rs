@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use serde_json::Value;
 
 use crate::http::clock::{self, WallTime};
+use crate::http::fault::{Code, Fault};
 use crate::http::form::Fields;
-use crate::s3::fault::{Code, Fault};
 
 /// Fields that need no condition.
 const FREE: [&str; 5] = ["awsaccesskeyid", "file", "policy", "signature", "x-amz-signature"];

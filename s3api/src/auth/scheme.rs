@@ -6,11 +6,10 @@ use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 
 use super::signature::Scope;
-use super::version_2;
-use super::{MAX_SKEW_SECONDS, PRESIGNED_MAX_SECONDS};
+use super::{MAX_SKEW_SECONDS, PRESIGNED_MAX_SECONDS, version_2};
 use crate::http::clock::{self, WallTime};
+use crate::http::fault::{Code, Fault};
 use crate::http::uri::Query;
-use crate::s3::fault::{Code, Fault};
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 

@@ -12,13 +12,14 @@ use tokio::time::{Sleep, sleep};
 
 use super::chunked::{self, Trailers};
 use super::{Payload, Trailer};
-use crate::body::checksum::Algorithm;
-use crate::body::{Announced, Body, BodyError, ByteSource, Expected};
+use crate::body::{Announced, Body, ByteSource, Expected};
+use crate::checksum::Algorithm;
+use crate::error::BodyError;
+use crate::http::fault::{Code, Fault};
 use crate::http::form::{self, Form};
 use crate::http::headers;
 use crate::http::intake::Intake;
 use crate::object::PUT_MAX_BYTES;
-use crate::s3::fault::{Code, Fault};
 
 /// The body of a request, not asked for yet.
 pub(crate) struct Arrival {

@@ -14,17 +14,14 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::http::request::Parts;
 use sha1::Sha1;
 
-use super::FREE_HEADERS;
-use super::header;
 use super::scheme::check_skew;
+use super::{FREE_HEADERS, header};
 use crate::bucket::Secret;
 use crate::http::clock::{self, WallTime};
-use crate::http::uri::Query;
-use crate::http::uri::decode_bytes;
-use crate::http::uri::encode;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::known;
-use crate::s3::table::TABLE;
+use crate::http::fault::{Code, Fault};
+use crate::http::uri::{Query, decode_bytes, encode};
+use crate::routing::known;
+use crate::routing::table::TABLE;
 
 /// The parameters that the signature covers. AWS documents the oldest of them; the rest is what its SDKs sign.
 const COVERED: [&str; 35] = [

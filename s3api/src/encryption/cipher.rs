@@ -107,7 +107,7 @@ impl Encryption {
         Encryption::of(key, Stream::Whole, Vec::new())
     }
 
-    pub(super) fn of(key: &BodyKey, stream: Stream, told: Vec<(&'static str, String)>) -> Encryption {
+    pub(crate) fn of(key: &BodyKey, stream: Stream, told: Vec<(&'static str, String)>) -> Encryption {
         Encryption {
             key: key.clone(),
             cipher: key.cipher(stream, 0),

@@ -5,12 +5,12 @@
 //! is what was written, stores verify anyway. The key stands beside the object, wrapped by another one ([`Seal`]): one of the
 //! cluster, from its [`KeyRing`], or the one that the customer sends with every request.
 //!
-//! A store has to do five things. It names the stream of each part ([`admit_part`]), and decrypts with what
+//! A store has to do five things. It names the stream of each part
+//! ([`encrypt_part`](crate::store::multipart::encrypt_part)), and decrypts with what
 //! [`ObjectReader::unlock`](crate::store::ObjectReader::unlock) gave it ([`BodyKey::decrypt`]); it reuses stored bytes for a copy
 //! only where both have the same key ([`CopyObject::key`](crate::store::CopyObject::key)); it asks [`admit_sealed`] before it writes
 //! a row; and it keeps a ring.
 
-pub mod bucket;
 mod cipher;
 mod customer;
 mod seal;
@@ -21,7 +21,7 @@ pub(crate) use cipher::Encryption;
 pub use cipher::{BodyKey, SecretKey, Stream};
 pub use customer::CustomerKey;
 pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, told};
-pub use seal::{Locked, Method, Seal, admit_completion, admit_part, admit_sealed, is_encrypted};
+pub use seal::{Locked, Method, Seal, admit_sealed, is_encrypted};
 
 use crate::error::StoreError;
 

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use super::cipher::{BodyKey, Encryption, SecretKey, Stream};
+use super::cipher::{BodyKey, SecretKey};
 use super::customer::CustomerKey;
 use super::{ClusterKey, DEFAULT_KEY, KeyRing};
-use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::Metadata;
-use crate::object::multipart::Completion;
 
 pub(crate) const ALGORITHM: &str = "x-amz-server-side-encryption";
 pub(crate) const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
@@ -285,58 +283,4 @@ pub async fn admit_sealed(ring: &impl KeyRing, beside: &BTreeMap<String, String>
 pub(crate) fn told(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
     TOLD.into_iter()
         .filter_map(|name| Some((name, metadata.beside.get(name)?.as_str())))
-}
-
-/// Prepares the body of a part: it is encrypted if its upload is. `id` is one that no other write of a part has; a store keeps
-/// it, and gives it back to [`Stream::Part`] when the bytes are read.
-///
-/// Call it before the first piece is pulled, like [`multipart::admit_part`](crate::object::multipart::admit_part).
-pub async fn admit_part(
-    ring: &impl KeyRing,
-    upload: &Metadata,
-    id: [u8; 16],
-    body: &mut Body,
-) -> Result<(), StoreError> {
-    let customer = body.customer_key.take();
-    let opened = async {
-        match (Seal::of(upload)?, customer) {
-            (Some(seal), customer) => Ok(Some((seal.open(ring, customer.as_ref()).await?, seal))),
-            (None, Some(_)) => Err(Locked::NotApplicable),
-            (None, None) => Ok(None),
-        }
-    };
-    let opened = opened.await.map_err(of_upload)?;
-    if let Some((key, seal)) = opened {
-        body.encryption = Some(Encryption::of(&key, Stream::Part(id), seal.method.told()));
-    }
-    Ok(())
-}
-
-/// Refuses a completion that names another key than that of its upload. Who keeps the key has to name it where the parts have
-/// agreed on a checksum.
-pub fn admit_completion(upload: &Metadata, has_checksum: bool, asked: &Completion) -> Result<(), StoreError> {
-    let method = Seal::of(upload).map_err(of_upload)?.map(|seal| seal.method);
-    let refused = match (method, &asked.customer_md5) {
-        (Some(Method::Customer { md5 }), Some(sent)) => (md5 != *sent).then_some(Locked::OtherKey),
-        (Some(Method::Customer { .. }), None) => has_checksum.then_some(Locked::NeedsKey),
-        (Some(Method::Cluster | Method::Named { .. }) | None, Some(_)) => Some(Locked::NotApplicable),
-        (Some(Method::Cluster | Method::Named { .. }) | None, None) => None,
-    };
-    refused.map_or(Ok(()), |locked| Err(of_upload(locked)))
-}
-
-/// What is told about an upload.
-fn of_upload(locked: Locked) -> StoreError {
-    match locked {
-        Locked::NeedsKey => StoreError::InvalidRequest(
-            "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate \
-             encryption parameters."
-                .to_owned(),
-        ),
-        Locked::OtherKey | Locked::NotApplicable | Locked::NoSuchKey(_) => {
-            StoreError::InvalidRequest(locked.to_string())
-        }
-        Locked::Broken => StoreError::Internal(locked.to_string()),
-        Locked::Store(error) => error,
-    }
 }

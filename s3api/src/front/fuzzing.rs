@@ -14,10 +14,11 @@ use s3s::xml::Deserialize;
 
 use crate::auth::chunked::{Decoder, Trailers};
 use crate::auth::{Trailer, claimed};
-use crate::body::BodyError;
+use crate::error::BodyError;
 use crate::http::uri::{Query, Target, decode, decode_bytes, encode};
 use crate::http::{headers, xml};
-use crate::s3::operation::Operation;
+use crate::routing::operation::Operation;
+use crate::s3::ops::metadata;
 use crate::settings::cors::Rules;
 
 /// Buckets may be named in front of it.
@@ -108,9 +109,9 @@ pub fn heads(data: &[u8]) {
     let _ = headers::read_condition(&parts.headers, "");
     let _ = headers::checksum(&parts.headers);
     let _ = headers::content_md5(&parts.headers);
-    if let Ok(metadata) = headers::metadata(&parts.headers) {
+    if let Ok(metadata) = metadata::parse(&parts.headers) {
         // What is kept is sent again, to clients that read it as we do.
-        let _ = headers::of_metadata(&metadata);
+        let _ = metadata::to_headers(&metadata);
     }
     if let Ok(target) = Target::parse(parts.uri.path(), "", None) {
         let _ = Operation::of(&parts.method, &target, &query, &parts.headers);

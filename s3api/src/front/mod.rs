@@ -1,6 +1,6 @@
 //! The front door: HTTP in, calls of an [`ObjectStore`], HTTP out.
 //!
-//! The way of a request: the front door gives it an id; `auth` finds out who sends it; `s3/operation.rs` finds out what
+//! The way of a request: the front door gives it an id; `auth` finds out who sends it; `routing` finds out what
 //! is asked and refuses what we do not know; one function in `s3/ops` parses the rest, calls the store and shapes the
 //! answer. Bodies are not read before an operation asks for them.
 //!
@@ -11,213 +11,60 @@
 #[doc(hidden)]
 pub mod fuzzing;
 mod pages;
+pub mod portal;
+mod serve;
+pub mod website;
 
 pub use crate::http::clock::WallTime;
 pub use crate::http::notes::RequestRecord;
-pub use crate::s3::operation::{Handler, Operation, Scope, Support};
-pub use crate::s3::surface::surface;
-pub use crate::s3::table::TABLE;
+pub use crate::routing::operation::{Handler, Operation, Scope, Support};
+pub use crate::routing::surface::surface;
+pub use crate::routing::table::TABLE;
+pub use crate::s3::config::{FrontDoorConfig, Health, HealthFuture, Served};
 
-use std::collections::hash_map::RandomState;
 use std::fmt;
-use std::future::Future;
-use std::hash::BuildHasher;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue,
-};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
-use tokio::time::Instant;
 
-use crate::access::rate::Rates;
 use crate::auth;
 use crate::auth::source::Arrival;
 use crate::bucket::{AccessKey, BucketName, Caller};
-use crate::encryption::bucket::Defaults;
 use crate::http::answer::{Answer, Content, Occasion, ResponseBody, respond};
 use crate::http::connection::activity::{self, Activity};
-use crate::http::connection::proxy::Proxies;
+use crate::http::fault::{Code, Fault};
 use crate::http::intake::{Intake, Prospect};
+use crate::http::late;
 use crate::http::notes::Entry;
-use crate::http::uri::{Query, Target};
-use crate::http::{clock, late, uri};
+use crate::http::uri::{self, Query, Target};
 use crate::s3::call::{self, Call};
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::Scene;
 use crate::s3::ops;
-use crate::s3::refusals::Refusals;
 use crate::settings::cors::PageRequest;
 use crate::settings::events::{Cause, caused_by};
 use crate::store::ObjectStore;
-use pages::KnownRules;
 
 /// Where load balancers ask whether the node is well.
 const HEALTH_PATH: &str = "/health";
 /// Where they ask MinIO the same. What is set up for it goes on working, unless there is a bucket of that name.
 const MINIO_HEALTH_PATHS: [&str; 3] = ["/minio/health/live", "/minio/health/ready", "/minio/health/cluster"];
 
-/// How a front door behaves.
-#[derive(Clone)]
-pub struct FrontDoorConfig {
-    /// The region that requests must be signed for.
-    pub region: String,
-    /// The domain in front of which bucket names may stand, without a leading dot, besides `localhost` and `s3.localhost`;
-    /// path style always works.
-    pub domain: Option<String>,
-    /// What stands in front of every path, such as `/s3`, where S3 is a part of a larger site: signatures cover it. Hosts name
-    /// no buckets then.
-    pub prefix: Option<String>,
-    /// Proxies that are believed when they say who the client is.
-    pub proxies: Proxies,
-    /// How many connections each listener holds; for further ones, those are closed that are idle longest.
-    pub connections_max: usize,
-    /// The largest request head.
-    pub header_max_bytes: usize,
-    /// The largest XML document.
-    pub xml_max_bytes: u64,
-    /// How long a request head may take to arrive.
-    pub header_read_timeout_ms: u64,
-    /// How long a client may send nothing in the middle of a body.
-    pub body_idle_timeout_ms: u64,
-    /// How long a connection may stay open between two requests. Longer than clients and proxies keep unused connections
-    /// for later (60 s: .NET, load balancers of AWS; 90 s: Go; 120 s: older .NET, Caddy), so that it is they who close
-    /// them: a request that is sent at the moment in which the server closes is lost.
-    pub idle_timeout_ms: u64,
-    /// How long copying an object or completing an upload may take before the answer begins, and with it white space that
-    /// keeps the connection alive. An error that is found later stands in an answer of status `200`, as AWS documents it.
-    pub early_answer_ms: u64,
-    /// How objects are encrypted of which neither their writers nor their buckets say it.
-    pub default_encryption: Option<Defaults>,
-    /// Whether customers may send their own keys where others can read along: without TLS, from another machine.
-    pub customer_keys_over_http: bool,
-    /// How long a server that is to stop serves on, while [`health`](Self::health) says already that it does not.
-    pub shutdown_delay_ms: u64,
-    /// How long open requests may take to end after the shutdown.
-    pub shutdown_grace_ms: u64,
-    /// How many keys of one DeleteObjects request are deleted at the same time.
-    pub delete_parallelism: usize,
-    /// How much each access key may ask for in a second, and what they did.
-    pub rates: Arc<Rates>,
-    /// The webhooks that can be told of changes, by their names in the configuration.
-    pub webhooks: Vec<String>,
-    /// The wall clock that signatures are compared with.
-    pub clock: Arc<dyn Fn() -> WallTime + Send + Sync>,
-    /// Answers `GET /health`.
-    pub health: Arc<dyn Fn() -> HealthFuture + Send + Sync>,
-    /// Is told of every request that was answered, but for those for `/health`.
-    pub served: Arc<dyn Fn(Served) + Send + Sync>,
-    /// Is told more of every such request, when all of its answer was sent; for a log of requests.
-    pub log_request: Option<Arc<dyn Fn(RequestRecord) + Send + Sync>>,
-}
-
-/// A request that was answered; the body of the answer may be on its way.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Served {
-    /// The operation of S3, or `none` where the request was refused before that was known.
-    pub operation: &'static str,
-    /// The status of the answer.
-    pub status: u16,
-    /// From the head of the request to that of the answer.
-    pub took: Duration,
-    /// The bytes of the request's body that came until then.
-    pub received_bytes: u64,
-    /// How long the body of the answer is to be; 0 where that is not known yet.
-    pub sent_bytes: u64,
-}
-
-impl Served {
-    /// A request that began then.
-    pub(crate) fn of(intake: &Intake, answer: &Response<ResponseBody>, began: Instant) -> Served {
-        // A body that is read while it is sent does not know its length, but the head says it.
-        let announced = || answer.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
-        let sent_bytes = answer.body().size_hint().exact().or_else(announced);
-        Served {
-            operation: intake.notes.operation_name(),
-            status: answer.status().as_u16(),
-            took: activity::now().saturating_duration_since(began),
-            received_bytes: intake.received_bytes(),
-            sent_bytes: sent_bytes.unwrap_or_default(),
-        }
-    }
-}
-
-/// What [`FrontDoorConfig::health`] returns.
-pub type HealthFuture = Pin<Box<dyn Future<Output = Health> + Send>>;
-
-/// The health of the node behind the front door, with details: JSON.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Health {
-    /// It can serve: `200`.
-    Well(String),
-    /// It cannot: `503`.
-    Unwell(String),
-}
-
 /// The front door of a store. Clones share everything.
 pub struct FrontDoor<S> {
     pub(crate) door: Arc<Door<S>>,
 }
 
-/// What the operations see of the front door.
-pub(crate) struct Door<S> {
-    pub(crate) store: S,
-    pub(crate) config: FrontDoorConfig,
-    /// Makes the request ids of this process differ from those of others.
-    seed: u64,
-    requests: AtomicU64,
-    pub(crate) refusals: Refusals,
-    known_rules: KnownRules,
-}
-
-impl Default for FrontDoorConfig {
-    fn default() -> FrontDoorConfig {
-        FrontDoorConfig {
-            region: "us-east-1".to_owned(),
-            domain: None,
-            prefix: None,
-            proxies: Proxies::default(),
-            connections_max: 4096,
-            header_max_bytes: 64 << 10,
-            xml_max_bytes: 4 << 20,
-            header_read_timeout_ms: 30_000,
-            body_idle_timeout_ms: 60_000,
-            idle_timeout_ms: 180_000,
-            early_answer_ms: 2_000,
-            default_encryption: None,
-            customer_keys_over_http: false,
-            shutdown_delay_ms: 0,
-            shutdown_grace_ms: 10_000,
-            delete_parallelism: 32,
-            rates: Arc::default(),
-            webhooks: Vec::new(),
-            clock: Arc::new(clock::system),
-            health: Arc::new(|| Box::pin(std::future::ready(Health::Well("{\"serving\":true}\n".to_owned())))),
-            served: Arc::new(|_| {}),
-            log_request: None,
-        }
-    }
-}
-
 impl<S: ObjectStore> FrontDoor<S> {
     /// A front door to `store`.
     pub fn new(store: S, config: FrontDoorConfig) -> FrontDoor<S> {
-        let seed = RandomState::new().hash_one("request ids");
         FrontDoor {
-            door: Arc::new(Door {
-                store,
-                config,
-                seed,
-                requests: AtomicU64::new(0),
-                refusals: Refusals::default(),
-                known_rules: KnownRules::default(),
-            }),
+            door: Arc::new(Door::new(store, config)),
         }
     }
 
@@ -327,7 +174,7 @@ impl<S: ObjectStore> Door<S> {
             body,
             scene,
         };
-        if !late::may_be(operation) {
+        if !may_be_late(operation) {
             let answer = caused_by(cause, ops::run(self, operation, call)).await?;
             if let Some(metered) = metered {
                 self.config.rates.answered(&metered, answer.body_bytes());
@@ -404,15 +251,6 @@ impl<S: ObjectStore> Door<S> {
             content: Content::Short(text.into()),
         }
     }
-
-    pub(crate) fn request_id(&self) -> String {
-        let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        // An odd factor permutes the numbers, so ids of one process never repeat and do not look alike.
-        format!(
-            "{:016X}",
-            self.seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-        )
-    }
 }
 
 /// The host that the request names.
@@ -443,4 +281,12 @@ impl<S> fmt::Debug for FrontDoor<S> {
             .field("region", &self.door.config.region)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether the operation may take long, and SDKs look for an error in its answer.
+fn may_be_late(operation: &Operation) -> bool {
+    use Handler::{CompleteMultipartUpload, CopyObject, UploadPartCopy};
+    [CompleteMultipartUpload, CopyObject, UploadPartCopy]
+        .into_iter()
+        .any(|handler| operation.support == Support::Full(handler))
 }

@@ -1,53 +1,18 @@
 //! Requests of pages of other sites: what browsers are told about who may have the answers.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use hyper::http::request::Parts;
-
-use super::Door;
-use crate::bucket::{BucketId, BucketInfo};
-use crate::error::StoreError;
-use crate::http::answer::Answer;
-use crate::http::uri::Target;
-use crate::s3::fault::{Code, Fault};
-use crate::settings::Setting;
-use crate::settings::cors::{PageRequest, Rules};
-use crate::store::ObjectStore;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
+use hyper::http::request::Parts;
 
-/// Of how many buckets the rules are remembered.
-const BUCKETS_MAX: usize = 1000;
-
-/// The rules of buckets with the documents that they were read from, so that each is read once for a change of it.
-#[derive(Default)]
-pub(super) struct KnownRules(Mutex<HashMap<BucketId, (String, Arc<Rules>)>>);
-
-impl KnownRules {
-    fn read(&self, bucket: BucketId, document: &str) -> Option<Arc<Rules>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, rules)) = known.get(&bucket).filter(|(text, _)| text == document) {
-            return Some(Arc::clone(rules));
-        }
-        // It was looked at when it was set. If a later version took more than this one understands, no page is let in.
-        let rules = Arc::new(Rules::parse(document.as_bytes()).ok()?.0);
-        if known.len() >= BUCKETS_MAX {
-            known.clear();
-        }
-        known.insert(bucket, (document.to_owned(), Arc::clone(&rules)));
-        Some(rules)
-    }
-}
+use crate::error::StoreError;
+use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
+use crate::http::uri::Target;
+use crate::s3::door::Door;
+use crate::settings::cors::PageRequest;
+use crate::store::ObjectStore;
 
 impl<S: ObjectStore> Door<S> {
-    /// The rules of a bucket for pages of other sites, if it has any.
-    pub(crate) async fn page_rules(&self, bucket: &BucketInfo) -> Result<Option<Arc<Rules>>, StoreError> {
-        let settings = self.store.settings(bucket).await?;
-        let document = settings.get(Setting::Cors);
-        Ok(document.and_then(|document| self.known_rules.read(bucket.id, document)))
-    }
-
     /// The headers that let a page have the answer to its request. Where the rules cannot be had, it may not.
     pub(super) async fn allowed_to_page(&self, page: &PageRequest, target: &Target) -> Option<HeaderMap> {
         let bucket = self.store.bucket(target.bucket()?).await.ok()?;

@@ -10,12 +10,12 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderV
 use hyper::{Method, Response, StatusCode};
 use tracing::{debug, error, warn};
 
+use super::fault::{Code, Fault};
 use super::late::{self, Work};
 use super::notes::Notes;
 use super::xml;
+use crate::body::ByteStream;
 use crate::error::StoreError;
-use crate::s3::fault::{Code, Fault};
-use crate::store::ByteStream;
 
 /// The header that names a request in the log.
 pub(super) const REQUEST_ID: &str = "x-amz-request-id";

@@ -10,9 +10,10 @@ use futures_util::StreamExt as _;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use memchr::memmem;
 
+use super::fault::{Code, Fault};
 use super::uri::decode_bytes;
-use crate::body::{BodyError, ByteSource};
-use crate::s3::fault::{Code, Fault};
+use crate::body::ByteSource;
+use crate::error::BodyError;
 
 /// All that can stand in front of the file.
 pub(crate) const FIELDS_MAX_BYTES: usize = 20 << 10;

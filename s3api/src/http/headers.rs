@@ -1,18 +1,13 @@
-//! Request headers: conditions, metadata, checksums, as the store wants them.
+//! Request headers: conditions and checksums, as the store wants them.
 
-use hyper::header::{HeaderMap, HeaderName};
-
-use std::collections::BTreeMap;
+use hyper::header::HeaderMap;
 
 use super::clock;
-use crate::auth::chunked;
-use crate::body::checksum::{Algorithm, Checksum, ChecksumKind};
+use super::fault::{Code, Fault};
+use crate::checksum::{Algorithm, Checksum, ChecksumKind};
+use crate::object::Etag;
 use crate::object::condition::{EtagSet, ReadCondition, WriteCondition};
-use crate::object::{Etag, Metadata, STANDARD, STORAGE_CLASSES, USER_METADATA_MAX_BYTES};
-use crate::s3::fault::{Code, Fault};
-use crate::s3::ops::{acl, tagging};
 
-const USER_PREFIX: &str = "x-amz-meta-";
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
 /// The value of a header as text; `None` if it is absent or empty.
@@ -60,124 +55,6 @@ pub(crate) fn etags(headers: &HeaderMap, name: &str) -> Result<Option<EtagSet>, 
         .map(str::trim)
         .map(|tag| tag.strip_prefix("W/").unwrap_or(tag));
     Ok(Some(EtagSet::Of(tags.map(Etag::parse).collect())))
-}
-
-/// What the client says about the object.
-pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, Fault> {
-    let field = |name: &str| text(headers, name).map(|text| text.map(str::to_owned));
-    let user = user_metadata(headers)?;
-    let redirect = field("x-amz-website-redirect-location")?;
-    if redirect
-        .as_ref()
-        .is_some_and(|to| !["/", "http://", "https://"].iter().any(|start| to.starts_with(start)))
-    {
-        let text = "The website redirect location must have a prefix of 'http://' or 'https://' or '/'.";
-        return Err(Fault::with(Code::InvalidRequest, text));
-    }
-    Ok(Metadata {
-        content_type: field("content-type")?,
-        cache_control: field("cache-control")?,
-        content_disposition: field("content-disposition")?,
-        content_encoding: content_encoding(headers)?,
-        content_language: field("content-language")?,
-        expires: field("expires")?,
-        website_redirect_location: redirect,
-        storage_class: storage_class(headers)?,
-        user,
-        beside: beside(headers)?,
-    })
-}
-
-/// What is kept beside the object: its access control list and its tags.
-fn beside(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault> {
-    let mut kept = acl::kept(headers)?;
-    kept.append(&mut tagging::kept(headers)?);
-    Ok(kept)
-}
-
-/// The storage class that the object shall have; an empty header names none.
-fn storage_class(headers: &HeaderMap) -> Result<Option<String>, Fault> {
-    match text(headers, "x-amz-storage-class")? {
-        None | Some(STANDARD) => Ok(None),
-        Some(class) if STORAGE_CLASSES.contains(&class) => Ok(Some(class.to_owned())),
-        Some(class) => Err(Fault::new(Code::InvalidStorageClass).field("StorageClassRequested", class)),
-    }
-}
-
-/// The coding of the object; `aws-chunked` is a coding of the transfer and stays out.
-fn content_encoding(headers: &HeaderMap) -> Result<Option<String>, Fault> {
-    let values = headers.get_all("content-encoding").iter();
-    let values = values.map(|value| std::str::from_utf8(value.as_bytes()));
-    let values: Vec<&str> = values
-        .collect::<Result<_, _>>()
-        .map_err(|_| Fault::with(Code::InvalidArgument, "The header content-encoding is not UTF-8"))?;
-    let codings = values.iter().flat_map(|codings| codings.split(','));
-    let kept: Vec<&str> = codings
-        .filter(|coding| !coding.trim().is_empty() && !chunked::is_coding(coding.trim()))
-        .collect();
-    Ok((!kept.is_empty()).then(|| kept.join(",").trim().to_owned()))
-}
-
-fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault> {
-    let mut user = BTreeMap::new();
-    for name in headers.keys() {
-        let Some(short) = name
-            .as_str()
-            .strip_prefix(USER_PREFIX)
-            .filter(|short| !short.is_empty())
-        else {
-            continue;
-        };
-        let values = headers
-            .get_all(name)
-            .iter()
-            .map(|value| std::str::from_utf8(value.as_bytes()));
-        let values: Vec<&str> = values.collect::<Result<_, _>>().map_err(|_| {
-            Fault::with(
-                Code::InvalidArgument,
-                format!("The metadata header {name} is not UTF-8"),
-            )
-        })?;
-        user.insert(short.to_owned(), values.join(","));
-    }
-    let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if size > USER_METADATA_MAX_BYTES {
-        let limit = USER_METADATA_MAX_BYTES.to_string();
-        return Err(Fault::new(Code::MetadataTooLarge)
-            .field("Size", size.to_string())
-            .field("MaxSizeAllowed", limit));
-    }
-    Ok(user)
-}
-
-/// The headers that give metadata back.
-pub(crate) fn of_metadata(metadata: &Metadata) -> Vec<(HeaderName, &str)> {
-    let fields = [
-        (
-            "content-type",
-            Some(metadata.content_type.as_deref().unwrap_or("binary/octet-stream")),
-        ),
-        ("cache-control", metadata.cache_control.as_deref()),
-        ("content-disposition", metadata.content_disposition.as_deref()),
-        ("content-encoding", metadata.content_encoding.as_deref()),
-        ("content-language", metadata.content_language.as_deref()),
-        ("expires", metadata.expires.as_deref()),
-        (
-            "x-amz-website-redirect-location",
-            metadata.website_redirect_location.as_deref(),
-        ),
-        ("x-amz-storage-class", metadata.storage_class.as_deref()),
-    ];
-    let fields = fields
-        .into_iter()
-        .filter_map(|(name, value)| Some((HeaderName::from_static(name), value?)));
-    let user = metadata.user.iter().filter_map(|(name, value)| {
-        Some((
-            HeaderName::try_from(format!("{USER_PREFIX}{name}")).ok()?,
-            value.as_str(),
-        ))
-    });
-    fields.chain(user).collect()
 }
 
 /// `Content-MD5`.
@@ -250,40 +127,16 @@ pub(crate) fn checksum_kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>,
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use hyper::header::HeaderValue;
-    use proptest::prelude::{prop_assert_eq, proptest};
 
-    fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
+    pub(crate) fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();
         for (name, value) in list {
             map.append(*name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         map
-    }
-
-    proptest! {
-        /// Clients read an object and write it elsewhere, with what they were told of it. An empty header would say nothing.
-        #[test]
-        fn metadata_that_is_given_back_is_read_as_the_same(text in "[\\t\\P{Cc}]{1,20}", name in "[a-z][a-z0-9-]{0,9}") {
-            let some = || Some(text.clone());
-            let kept = Metadata {
-                content_type: some(),
-                cache_control: some(),
-                content_disposition: some(),
-                content_encoding: Some("gzip,br".to_owned()),
-                content_language: some(),
-                expires: some(),
-                website_redirect_location: Some(format!("/{text}")),
-                storage_class: Some("GLACIER_IR".to_owned()),
-                user: [(name, text.clone())].into(),
-                beside: Default::default(),
-            };
-            let given = of_metadata(&kept).into_iter();
-            let given = given.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
-            prop_assert_eq!(metadata(&given.collect()).ok(), Some(kept));
-        }
     }
 
     #[test]
@@ -295,35 +148,6 @@ mod tests {
         assert_eq!(set("a"), of(&["a"]));
         assert_eq!(set("\"a\", W/\"b\""), of(&["a", "b"]));
         assert_eq!(etags(&HeaderMap::new(), "if-match"), Ok(None));
-    }
-
-    #[test]
-    fn metadata_is_kept_and_limited() {
-        let given = headers(&[
-            ("content-encoding", "aws-chunked,gzip"),
-            ("x-amz-meta-a", "gr\u{fc}n"),
-            ("x-amz-meta-b", "1"),
-            ("x-amz-meta-b", "2"),
-        ]);
-        let metadata = metadata(&given).unwrap();
-        assert_eq!(metadata.content_encoding.as_deref(), Some("gzip"));
-        assert_eq!(metadata.user["a"], "gr\u{fc}n");
-        assert_eq!(metadata.user["b"], "1,2");
-        let big = "x".repeat(2048);
-        let fault = user_metadata(&headers(&[("x-amz-meta-c", &big)])).unwrap_err();
-        assert_eq!(fault.code, Code::MetadataTooLarge);
-    }
-
-    #[test]
-    fn storage_classes_are_those_of_s3() {
-        let class = |text| {
-            let given = metadata(&headers(&[("x-amz-storage-class", text)]));
-            given.map(|given| given.storage_class).map_err(|fault| fault.code)
-        };
-        assert_eq!(class("STANDARD_IA"), Ok(Some("STANDARD_IA".to_owned())));
-        assert_eq!(class("STANDARD"), Ok(None));
-        assert_eq!(class(""), Ok(None));
-        assert_eq!(class("standard_ia"), Err(Code::InvalidStorageClass));
     }
 
     #[test]

@@ -19,17 +19,13 @@ use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
 use tokio::time::timeout;
 
+use super::connection::socket::{READ_ON_MAX_BYTES, READ_ON_MAX_MS};
 use super::notes::Notes;
 
 /// The largest rest that is read to keep a connection; for more, a new connection is cheaper.
 const DRAIN_MAX_BYTES: usize = 256 << 10;
 /// How long the answer may wait for the rest.
 const DRAIN_TIMEOUT_MS: u64 = 500;
-/// How much is read behind an answer: more than clients send in one piece that write everything before they read (the SDK
-/// for Ruby begins parts at 100 MB), and what 100 Mbit/s carry in [`READ_ON_MAX_MS`].
-pub(super) const READ_ON_MAX_BYTES: usize = 128 << 20;
-/// For how long.
-pub(super) const READ_ON_MAX_MS: u64 = 10_000;
 
 /// The body of a request, shared by the operation that reads it and the front door, which deals with the rest.
 #[derive(Clone)]

@@ -14,25 +14,16 @@ use futures_util::stream::unfold;
 use tokio::time::timeout;
 
 use super::answer::{Answer, Content, Occasion};
+use super::fault::Fault;
 use super::intake::Intake;
 use super::xml::DECLARATION;
 use crate::error::StoreError;
-use crate::s3::fault::Fault;
-use crate::s3::operation::{Handler, Operation, Support};
 
 /// How long nothing is sent meanwhile. The SDK for C++ gives up when less than a byte a second arrives for three seconds.
 const WHITE_SPACE_INTERVAL_MS: u64 = 1_000;
 
 /// An operation at work.
 pub(super) type Work = Pin<Box<dyn Future<Output = Result<Answer, Fault>> + Send>>;
-
-/// Whether the operation may take long, and SDKs look for an error in its answer.
-pub(crate) fn may_be(operation: &Operation) -> bool {
-    use Handler::{CompleteMultipartUpload, CopyObject, UploadPartCopy};
-    [CompleteMultipartUpload, CopyObject, UploadPartCopy]
-        .into_iter()
-        .any(|handler| operation.support == Support::Full(handler))
-}
 
 /// The answer of the work, or its beginning if it takes longer than `patience`.
 pub(crate) async fn answer(mut work: Work, intake: &Intake, patience: Duration) -> Result<Answer, Fault> {

@@ -3,12 +3,12 @@
 pub(crate) mod answer;
 pub(crate) mod clock;
 pub(crate) mod connection;
+pub(crate) mod fault;
 pub(crate) mod form;
 pub(crate) mod headers;
 pub(crate) mod intake;
 pub(crate) mod late;
 pub(crate) mod notes;
 pub(crate) mod range;
-pub(crate) mod serve;
 pub(crate) mod uri;
 pub(crate) mod xml;

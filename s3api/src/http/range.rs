@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use super::fault::{Code, Fault};
 use crate::object::ObjectInfo;
-use crate::s3::fault::{Code, Fault};
 
 /// The bytes to send.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use super::fault::{Code, Fault};
 use crate::bucket::BucketName;
 use crate::object::{InvalidKey, ObjectKey};
-use crate::s3::fault::{Code, Fault};
 
 /// Domains in front of which buckets may be named without any setting. Every name below `localhost` is this machine, by
 /// RFC 6761, so clients reach them without a name server.

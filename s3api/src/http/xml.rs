@@ -1,9 +1,11 @@
 //! XML in and out, with the schemas that the wire library knows.
 
 use bytes::Bytes;
+use s3s::dto;
 use s3s::xml::{Deserialize, Deserializer, SerResult, Serialize, SerializeContent, Serializer};
 
-use crate::s3::fault::{Code, Fault};
+use super::fault::{Code, Fault};
+use crate::object::Timestamp;
 
 /// How every document begins.
 pub(super) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
@@ -182,6 +184,26 @@ fn escape_controls(bytes: Vec<u8>) -> Vec<u8> {
         }
     }
     escaped
+}
+
+/// A document with this element as its root.
+pub(crate) fn document(root: &str, content: &str) -> String {
+    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{root} xmlns=\"{NAMESPACE}\">{content}</{root}>")
+}
+
+/// A time in a document: like the headers of an object, documents tell whole seconds.
+pub(crate) fn time(time: Timestamp) -> Option<dto::Timestamp> {
+    Some(dto::Timestamp::from(
+        std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(time.seconds()),
+    ))
+}
+
+/// Reads a time of a document; nothing for one before 1970 or within a second.
+pub(crate) fn read_time(time: &dto::Timestamp) -> Option<Timestamp> {
+    let mut text = Vec::new();
+    time.format(dto::TimestampFormat::EpochSeconds, &mut text).ok()?;
+    let seconds: u64 = std::str::from_utf8(&text).ok()?.parse().ok()?;
+    seconds.checked_mul(1000).map(Timestamp::from_ms)
 }
 
 #[cfg(test)]

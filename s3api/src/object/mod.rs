@@ -1,9 +1,6 @@
 //! Objects: their keys, entity tags and metadata.
 
-pub mod annotations;
 pub mod condition;
-pub mod multipart;
-pub mod tags;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -11,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::body::checksum::{Checksum, ObjectChecksum};
+use crate::checksum::{Checksum, Digests, ObjectChecksum};
 
 /// The longest key, in bytes of UTF-8.
 pub const KEY_MAX_BYTES: usize = 1024;
@@ -19,6 +16,8 @@ pub const KEY_MAX_BYTES: usize = 1024;
 pub const OBJECT_MAX_BYTES: u64 = 5 << 40;
 /// The largest body of one request: 5 GiB.
 pub const PUT_MAX_BYTES: u64 = 5 << 30;
+/// The smallest part that is not the last: 5 MiB.
+pub const PART_MIN_BYTES: u64 = 5 << 20;
 /// The most user metadata: names and values together.
 pub const USER_METADATA_MAX_BYTES: usize = 2048;
 /// The storage class of what names none.
@@ -229,6 +228,13 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
         *byte = digit(*pair.first()?)? << 4 | digit(*pair.last()?)?;
     }
     Some(bytes)
+}
+
+impl Digests {
+    /// The entity tag of an object with these bytes.
+    pub fn etag(&self) -> Etag {
+        Etag::of_md5(self.md5)
+    }
 }
 
 #[cfg(test)]

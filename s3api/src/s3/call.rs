@@ -2,14 +2,14 @@
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
-use super::fault::{Code, Fault};
+use super::door::Door;
 use super::gate::{Gate, Scene};
 use super::ops::acl;
 use crate::auth::Payload;
 use crate::auth::source::Arrival;
-use crate::body::checksum::{Algorithm, Checksum};
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller, Credential, EVERYONE};
-use crate::front::Door;
+use crate::checksum::{Algorithm, Checksum};
+use crate::http::fault::{Code, Fault};
 use crate::http::headers;
 use crate::http::uri::{Query, Target};
 use crate::object::ObjectKey;

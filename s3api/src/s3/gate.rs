@@ -8,23 +8,23 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use tracing::{debug, info};
 
 use super::call::Call;
-use super::fault::{Code, Fault};
-use super::operation::Operation;
+use super::door::Door;
 use crate::access::acl::ACL;
 use crate::access::facts::{Facts, KEYS, Key, KnownKey, Source};
 use crate::access::policy::Deed;
 use crate::access::{PolicyRule, Question, Refusal, Rules, Subject, Verdict, actions, decide, is_about_policy};
 use crate::bucket::{Action, BucketInfo, BucketName, Caller, EVERYONE};
 use crate::error::StoreError;
-use crate::front::Door;
 use crate::http::clock::{self, WallTime};
 use crate::http::connection::peer::Peer;
+use crate::http::fault::{Code, Fault};
 use crate::http::headers;
 use crate::object::condition::WriteCondition;
-use crate::object::tags::{HEADER as TAGGING, OBJECT_TAGS_MAX, Tags};
 use crate::object::{Metadata, ObjectInfo, ObjectKey};
+use crate::routing::operation::Operation;
 use crate::settings::Settings;
 use crate::store::ObjectStore;
+use crate::tags::{HEADER as TAGGING, OBJECT_TAGS_MAX, Tags};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 const IF_NONE_MATCH: &str = "if-none-match";

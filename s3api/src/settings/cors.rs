@@ -4,16 +4,16 @@
 //! first (a preflight) before it sends what a form could not. The first rule that fits a request decides, as on S3; what is
 //! answered to a page and to a browser that asks is the same.
 
+use hyper::Method;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderName, HeaderValue, ORIGIN, VARY,
 };
-use hyper::{Method, header::HeaderName};
 use s3s::dto::{CORSConfiguration, CORSRule};
 
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
-use crate::s3::fault::{Code, Fault};
 
 /// The longest document.
 pub(crate) const DOCUMENT_MAX_BYTES: u64 = 64 << 10;

@@ -4,17 +4,20 @@
 //! as one, so that no request is judged by halves of two changes. A document is parsed when it is set, and refused then; who
 //! judges requests by it parses it once for each change.
 
+pub mod access;
 pub mod cors;
+pub mod encryption;
 pub mod events;
 pub mod lifecycle;
 pub mod quota;
-pub mod website;
+pub(crate) mod website;
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Parsed, Rules};
+use crate::access::Rules;
 use crate::bucket::BucketInfo;
 use lifecycle::Lifecycle;
 
@@ -131,12 +134,13 @@ impl Settings {
 
     /// Who may do what in the bucket whose settings these are.
     pub(crate) fn rules(&self, bucket: &BucketInfo) -> &Rules {
-        self.parsed.rules(self, bucket)
+        self.parsed.rules.get_or_init(|| Rules::of(self, bucket))
     }
 
     /// When objects end by themselves, if this version understands the rules.
     pub(crate) fn lifecycle(&self) -> Option<&Lifecycle> {
-        self.parsed.lifecycle(self)
+        let parse = || Lifecycle::parse(self.get(Setting::Lifecycle)?);
+        self.parsed.lifecycle.get_or_init(parse).as_ref()
     }
 
     /// Whether nothing is set.
@@ -158,6 +162,29 @@ impl Settings {
         (bytes <= SETTINGS_MAX_BYTES).then_some(Settings { documents, parsed })
     }
 }
+
+/// The rules of a bucket, kept beside the documents that they were read from.
+#[derive(Debug, Default)]
+struct Parsed {
+    rules: OnceLock<Rules>,
+    lifecycle: OnceLock<Option<Lifecycle>>,
+}
+
+/// A copy may be changed, so it begins without.
+impl Clone for Parsed {
+    fn clone(&self) -> Parsed {
+        Parsed::default()
+    }
+}
+
+/// The documents alone say whether settings are the same.
+impl PartialEq for Parsed {
+    fn eq(&self, _: &Parsed) -> bool {
+        true
+    }
+}
+
+impl Eq for Parsed {}
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Setting, Settings, SettingsChange};
+use crate::error::Exceeded;
 
 /// What a bucket holds, or may hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,17 +24,6 @@ pub struct Quota {
     /// Their bytes.
     #[serde(default)]
     pub bytes: Option<u64>,
-}
-
-/// Why a write is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Exceeded {
-    /// There would be more objects than this.
-    #[error("it may hold {0} objects at most")]
-    Objects(u64),
-    /// They would have more bytes than this.
-    #[error("it may hold {0} bytes at most")]
-    Bytes(u64),
 }
 
 impl Held {

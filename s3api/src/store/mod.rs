@@ -14,35 +14,34 @@
 //! * **A repeated attempt is one operation.** SDKs repeat a request whose answer was lost with the same
 //!   [`Origin::invocation`]. A store that remembers conditional writes answers the repeat like the first attempt.
 //!
-//! [`conformance`](crate::conformance) checks what can be checked from outside.
+//! [`conformance`](crate::store::conformance) checks what can be checked from outside.
 //!
 //! Futures are `Send`; implementations write plain `async fn`.
 
+pub mod annotations;
+pub mod conformance;
 pub mod listing;
+pub mod memory;
+pub mod multipart;
 pub mod scan;
 
 use std::future::Future;
 use std::ops::Range;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_core::Stream;
-
 use crate::body::Body;
-use crate::body::checksum::{Algorithm, ChecksumKind};
 use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential};
+use crate::checksum::{Algorithm, ChecksumKind};
 use crate::encryption::{BodyKey, KeyRing};
 use crate::error::StoreError;
-use crate::object::annotations::{AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use crate::object::condition::WriteCondition;
-use crate::object::multipart::{Completion, PartInfo};
 use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
 use crate::settings::{Settings, SettingsChange};
+use annotations::{AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use multipart::{Completion, PartInfo};
 use scan::{ObjectPage, Scan, UploadId, UploadInfo, UploadPage, UploadScan};
 
-/// The bytes of an object on their way out. An error means that the rest cannot be had; the answer is then cut off.
-pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes, StoreError>> + Send>>;
+pub use crate::body::ByteStream;
 
 /// Who asks for a change, and which attempt of theirs it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,7 +93,7 @@ pub struct PartTarget {
     pub key: ObjectKey,
     /// The upload.
     pub upload: UploadId,
-    /// The number of the part: 1 to [`PART_NUMBER_MAX`](crate::object::multipart::PART_NUMBER_MAX).
+    /// The number of the part: 1 to [`PART_NUMBER_MAX`](crate::store::multipart::PART_NUMBER_MAX).
     pub number: u16,
 }
 
@@ -199,7 +198,7 @@ pub trait ObjectStore: KeyRing + 'static {
     }
 
     /// Writes a text beside the current version of an object, in place of the one of that name. It is encrypted with
-    /// [`annotations::seal`](crate::object::annotations::seal).
+    /// [`annotations::seal`](crate::store::annotations::seal).
     fn put_annotation(
         &self,
         _origin: &Origin,
@@ -300,8 +299,8 @@ pub trait ObjectStore: KeyRing + 'static {
     ) -> impl Future<Output = Result<UploadId, StoreError>> + Send;
 
     /// Stores a part, replacing one of the same number. Prepare the body with
-    /// [`multipart::admit_part`](crate::object::multipart::admit_part) and
-    /// [`encryption::admit_part`](crate::encryption::admit_part).
+    /// [`multipart::admit_part`](crate::store::multipart::admit_part) and
+    /// [`multipart::encrypt_part`](crate::store::multipart::encrypt_part).
     fn put_part(
         &self,
         origin: &Origin,
@@ -325,7 +324,7 @@ pub trait ObjectStore: KeyRing + 'static {
         }
     }
 
-    /// Makes an object of the parts; [`assemble`](crate::object::multipart::assemble) decides of what. The upload ends.
+    /// Makes an object of the parts; [`assemble`](crate::store::multipart::assemble) decides of what. The upload ends.
     ///
     /// A repeat, with the same parts and while the object is still the current one, is answered like the first time.
     fn complete_upload(

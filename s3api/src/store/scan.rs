@@ -7,8 +7,8 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::body::checksum::{Algorithm, ChecksumKind};
 use crate::bucket::AccessKey;
+use crate::checksum::{Algorithm, ChecksumKind};
 use crate::object::{Etag, ObjectKey, Timestamp};
 
 /// Which objects of a bucket to list.

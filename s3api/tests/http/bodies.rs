@@ -1,9 +1,10 @@
 //! Bodies in every coding, and what becomes of those that are not what they claim.
 
-use crate::common::{Answer, Call, Server};
 use tokio::io::AsyncWriteExt;
-use trellis_s3api::body::checksum::{Algorithm, Checksum};
+use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::front::FrontDoorConfig;
+
+use crate::common::{Answer, Call, Server};
 
 const SIGNED: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 const SIGNED_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";

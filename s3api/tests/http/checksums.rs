@@ -1,6 +1,6 @@
 //! Every checksum of S3, wherever it may stand.
 
-use trellis_s3api::body::checksum::{Algorithm, Checksum, ChecksumKind};
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind};
 
 use crate::common::{Answer, Call, Server};
 

@@ -1,13 +1,10 @@
 //! The front door over real sockets, spoken to byte by byte.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod annotations;
-mod attributes;
 mod bodies;
 mod checksums;
 mod common;
 mod connections;
-mod copies;
 mod forms;
 mod listings;
 mod log;

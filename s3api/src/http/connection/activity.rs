@@ -10,15 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use hyper::Version;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
-
-use crate::error::StoreError;
-use crate::front::FrontDoorConfig;
-use crate::http::answer::ResponseBody;
 
 /// How long nothing may move, in either direction, while a request is answered. A client may well pause in the middle of a
 /// download, to work on what it has, and its place is taken where others need it; one that has gone without a word must not
@@ -71,8 +66,8 @@ struct State {
 }
 
 /// The body of an answer; while it lives, its request is open.
-pub(crate) struct OpenBody {
-    body: ResponseBody,
+pub(crate) struct OpenBody<B> {
+    body: B,
     _request: OpenRequest,
 }
 
@@ -84,10 +79,10 @@ pub(crate) type Spare = (bool, Duration);
 
 impl Activity {
     /// A connection that was made just now.
-    pub(crate) fn new(config: &FrontDoorConfig) -> Activity {
+    pub(crate) fn new(head_timeout_ms: u64, idle_timeout_ms: u64) -> Activity {
         let limits = Limits {
-            head: Duration::from_millis(config.header_read_timeout_ms),
-            idle: Duration::from_millis(config.idle_timeout_ms),
+            head: Duration::from_millis(head_timeout_ms),
+            idle: Duration::from_millis(idle_timeout_ms),
         };
         Activity(Arc::new(Shared {
             limits,
@@ -245,7 +240,7 @@ impl State {
 
 impl OpenRequest {
     /// Keeps the request open until the answer is handed over.
-    pub(crate) fn until_the_end_of(self, body: ResponseBody) -> OpenBody {
+    pub(crate) fn until_the_end_of<B>(self, body: B) -> OpenBody<B> {
         OpenBody { body, _request: self }
     }
 }
@@ -256,11 +251,11 @@ impl Drop for OpenRequest {
     }
 }
 
-impl Body for OpenBody {
-    type Data = Bytes;
-    type Error = StoreError;
+impl<B: Body + Unpin> Body for OpenBody<B> {
+    type Data = B::Data;
+    type Error = B::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StoreError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 

@@ -15,8 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::activity::Activity;
-use crate::http::intake::{READ_ON_MAX_BYTES, READ_ON_MAX_MS};
 
+/// How much is read behind an answer: more than clients send in one piece that write everything before they read (the SDK
+/// for Ruby begins parts at 100 MB), and what 100 Mbit/s carry in [`READ_ON_MAX_MS`].
+pub(crate) const READ_ON_MAX_BYTES: usize = 128 << 20;
+/// For how long.
+pub(crate) const READ_ON_MAX_MS: u64 = 10_000;
 /// How much is read at once of what nobody wants.
 const PIECE_BYTES: usize = 16 << 10;
 

@@ -7,37 +7,23 @@ use hyper::header::HeaderMap;
 use s3s::dto;
 
 use super::read::{about_key, check_version};
-use super::settings::fixed::document;
 use super::{action, owner_in};
 use crate::access::acl::{ACL, Acl, AclGrant, Grantee, Permission};
 use crate::access::{Ownership, Rules};
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller};
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::headers;
-use crate::http::xml::{self, escape};
+use crate::http::xml::{self, document, escape};
 use crate::object::{BesideChange, Metadata};
+use crate::routing::headers::{FULL_CONTROL, READ, READ_ACP, WRITE, WRITE_ACP};
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::Gate;
-use crate::s3::operation::{Handler, Operation, Support};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
-/// How far the `GET` operations are there.
-pub(crate) const GET: Support = Support::Full(Handler::Acl);
-/// How far the `PUT` operations are there.
-pub(crate) const PUT: Support = Support::Full(Handler::Acl);
-/// The headers of other operations that are honoured.
-pub(crate) const HEADERS: &[&str] = &[ACL, FULL_CONTROL, READ, READ_ACP, WRITE_ACP];
-/// The header that only lists which are set by themselves have, and those of new buckets.
-pub(crate) const WRITE_HEADER: &[&str] = &[WRITE];
-
-const FULL_CONTROL: &str = "x-amz-grant-full-control";
-const READ: &str = "x-amz-grant-read";
-const READ_ACP: &str = "x-amz-grant-read-acp";
-const WRITE: &str = "x-amz-grant-write";
-const WRITE_ACP: &str = "x-amz-grant-write-acp";
 /// The headers that grant something, in the order in which lists show it.
 const GRANTING: [(&str, Permission); 5] = [
     (READ, Permission::Read),

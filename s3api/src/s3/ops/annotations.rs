@@ -7,33 +7,28 @@ use hyper::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use super::dto::with_checksum;
 use super::read::{about_key, check_version};
 use super::settings::encryption::with_encryption;
-use super::settings::fixed::document;
 use super::{action, list};
-use crate::body::{Body, BodyError};
+use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
-use crate::front::Door;
+use crate::error::BodyError;
 use crate::http::answer::{Answer, Content};
 use crate::http::clock::{self, WallTime};
+use crate::http::fault::{Code, Fault};
 use crate::http::headers;
-use crate::http::xml::escape;
+use crate::http::xml::{document, escape};
 use crate::object::ObjectKey;
-use crate::object::annotations::{
+use crate::object::condition::WriteCondition;
+use crate::routing::headers::OBJECT_IF_MATCH;
+use crate::routing::operation::Operation;
+use crate::s3::call::Call;
+use crate::s3::door::Door;
+use crate::s3::gate::Gate;
+use crate::store::annotations::{
     self, ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan,
     InvalidName, NAME_MAX_BYTES, PutAnnotation, TEXT_MAX_BYTES,
 };
-use crate::object::condition::WriteCondition;
-use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::gate::Gate;
-use crate::s3::operation::{Handler, Operation, Support};
 use crate::store::{ObjectReader, ObjectStore};
 
-/// How far the operations are there.
-pub(crate) const SUPPORT: Support = Support::Full(Handler::Annotations);
-/// The headers of what changes an annotation.
-pub(crate) const HEADERS: &[&str] = &[OBJECT_IF_MATCH];
-
-const OBJECT_IF_MATCH: &str = "x-amz-object-if-match";
 const DIRECTIVE: &str = "x-amz-object-annotation-directive";
 const PREFIX: &str = "annotation-prefix";
 const LIMIT: &str = "max-annotation-results";

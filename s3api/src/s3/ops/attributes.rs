@@ -8,14 +8,14 @@ use s3s::xml::{SerResult, SerializeContent, Serializer};
 use super::dto::WithChecksum;
 use super::read::{about_key, check_version};
 use super::settings::encryption;
-use crate::body::checksum::without_parts;
 use crate::bucket::Action;
-use crate::front::Door;
+use crate::checksum::without_parts;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::{clock, headers, xml};
 use crate::object::{ObjectInfo, ObjectPart, STANDARD};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::store::ObjectStore;
 
 const WANTED: &str = "x-amz-object-attributes";

@@ -5,19 +5,18 @@ use hyper::header::{HeaderMap, HeaderName, LOCATION};
 use s3s::dto;
 use s3s::xml::{DeResult, Deserialize, Deserializer};
 
-use super::dto as ours;
 use super::multipart::completion::{UNKNOWN_MAX_DEPTH, pass_over};
-use super::settings::ownership::OWNERSHIP;
-use super::{acl, tagging};
+use super::{acl, dto as ours, tagging};
 use crate::access::{Ownership, Rules};
 use crate::bucket::{AccessKey, Action, BucketCreation, BucketInfo};
 use crate::error::StoreError;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::{headers, xml};
+use crate::routing::headers::OWNERSHIP;
+use crate::routing::operation::Scope;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::Scope;
+use crate::s3::door::Door;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
@@ -45,7 +44,7 @@ pub(crate) async fn list<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<A
     let next = page.last().filter(|_| more).map(|last| last.name.as_str().to_owned());
     let line = |bucket: &&BucketInfo| dto::Bucket {
         bucket_region: Some(door.config.region.clone()),
-        creation_date: ours::time(bucket.created),
+        creation_date: xml::time(bucket.created),
         name: Some(bucket.name.as_str().to_owned()),
     };
     let document = dto::ListBucketsOutput {

@@ -5,28 +5,27 @@ use std::future::ready;
 use hyper::header::HeaderMap;
 use s3s::dto;
 
-use super::dto as ours;
 use super::dto::WithChecksum;
 use super::multipart::target;
 use super::read::now;
 use super::settings::encryption;
 use super::settings::lifecycle::with_end;
-use super::{acl, annotations, tagging};
+use super::{acl, annotations, dto as ours, metadata, tagging};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::encryption::{BodyKey, Seal};
 use crate::error::StoreError;
-use crate::front::Door;
 use crate::http::answer::Answer;
-use crate::http::uri::Target;
-use crate::http::{headers, range, uri, xml};
+use crate::http::fault::{Code, Fault};
+use crate::http::uri::{self, Target};
+use crate::http::{headers, range, xml};
 use crate::object::condition::ReadVerdict;
-use crate::object::tags::Tags;
 use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::{Copied, Gate};
 use crate::store::{CopyObject, ObjectReader, ObjectStore};
+use crate::tags::Tags;
 
 /// How the headers begin that give a copy something of its own.
 const REPLACING: [&str; 7] = [
@@ -66,7 +65,7 @@ pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
     let result = dto::CopyObjectResult {
         checksum_type: info.checksum.map(|checksum| ours::kind(checksum.kind)),
         e_tag: ours::etag(&info.etag),
-        last_modified: ours::time(info.modified),
+        last_modified: xml::time(info.modified),
         ..dto::CopyObjectResult::default()
     };
     let result = WithChecksum::of_object(&info, result);
@@ -97,7 +96,7 @@ pub(crate) async fn part<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<A
     };
     let result = dto::CopyPartResult {
         e_tag: ours::etag(&part.etag),
-        last_modified: ours::time(part.modified),
+        last_modified: xml::time(part.modified),
         ..dto::CopyPartResult::default()
     };
     let result = WithChecksum::of(part.checksums.first().copied(), result);
@@ -179,7 +178,7 @@ fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey), Fa
 }
 
 fn metadata(call: &Call, source: &ObjectInfo, onto_itself: bool) -> Result<Metadata, Fault> {
-    let given = headers::metadata(&call.headers)?;
+    let given = metadata::parse(&call.headers)?;
     match headers::text(&call.headers, "x-amz-metadata-directive")? {
         Some("REPLACE") => Ok(given),
         None | Some("COPY") if onto_itself && !replaces(&call.headers) => Err(Fault::with(

@@ -6,25 +6,20 @@ use hyper::header::HeaderMap;
 use s3s::dto;
 use tokio::task::yield_now;
 
-use super::dto as ours;
 use super::read::check_version;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::{clock, headers, xml};
 use crate::object::condition::{EtagSet, WriteCondition};
 use crate::object::{Etag, ObjectKey, Timestamp};
+use crate::routing::headers::{IF_MODIFIED, IF_SIZE};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::Gate;
 use crate::store::{ObjectStore, Origin};
 
-/// The headers that ask for more than an entity tag.
-pub(crate) const HEADERS: &[&str] = &[IF_SIZE, IF_MODIFIED];
-
-const IF_SIZE: &str = "x-amz-if-match-size";
-const IF_MODIFIED: &str = "x-amz-if-match-last-modified-time";
 /// The most keys in one request.
 const KEYS_MAX: usize = 1000;
 
@@ -148,7 +143,7 @@ fn parse(object: dto::ObjectIdentifier) -> Result<(ObjectKey, Wanted), Fault> {
     let size = object.size.map(u64::try_from).transpose();
     let modified = object.last_modified_time.as_ref();
     let modified = modified
-        .map(|time| ours::read_time(time).ok_or(Code::MalformedXML))
+        .map(|time| xml::read_time(time).ok_or(Code::MalformedXML))
         .transpose()?;
     let key = ObjectKey::parse(object.key).map_err(|_| Code::KeyTooLongError)?;
     let if_match = object.e_tag.map(|etag| match etag.value() {

@@ -6,10 +6,10 @@ use hyper::header::HeaderName;
 use s3s::dto;
 use s3s::xml::{SerResult, SerializeContent, Serializer};
 
-use crate::body::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use crate::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use crate::http::answer::Answer;
 use crate::http::uri::encode;
-use crate::object::{Etag, ObjectInfo, STANDARD, Timestamp};
+use crate::object::{Etag, ObjectInfo, STANDARD};
 
 /// Something of the wire library with the element of a checksum, as the library does not know all of them.
 pub(super) struct WithChecksum<T> {
@@ -71,21 +71,6 @@ pub(super) fn checksum_headers(answer: Answer, algorithm: Algorithm, text: &str,
 
 pub(crate) fn etag(etag: &Etag) -> Option<dto::ETag> {
     Some(dto::ETag::Strong(etag.as_str().to_owned()))
-}
-
-/// A time in a document: like the headers of an object, documents tell whole seconds.
-pub(crate) fn time(time: Timestamp) -> Option<dto::Timestamp> {
-    Some(dto::Timestamp::from(
-        std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(time.seconds()),
-    ))
-}
-
-/// Reads a time of a document; nothing for one before 1970 or within a second.
-pub(crate) fn read_time(time: &dto::Timestamp) -> Option<Timestamp> {
-    let mut text = Vec::new();
-    time.format(dto::TimestampFormat::EpochSeconds, &mut text).ok()?;
-    let seconds: u64 = std::str::from_utf8(&text).ok()?.parse().ok()?;
-    seconds.checked_mul(1000).map(Timestamp::from_ms)
 }
 
 pub(crate) fn algorithm(algorithm: Algorithm) -> dto::ChecksumAlgorithm {

@@ -18,24 +18,22 @@ use s3s::xml::{SerResult, Serialize, SerializeContent, Serializer};
 use crate::auth::Payload;
 use crate::auth::form::{authenticate, missing};
 use crate::auth::source::Arrival;
-use crate::body::{BodyError, ByteSource};
+use crate::body::ByteSource;
 use crate::bucket::{AccessKey, BucketName, Caller};
-use crate::front::Door;
+use crate::error::BodyError;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::form::{FIELDS_MAX_BYTES, Fields};
 use crate::http::uri::{Query, Target, encode};
 use crate::http::{headers, xml};
-use crate::object::tags::{Tag, Tags};
 use crate::object::{InvalidKey, ObjectKey};
+use crate::routing::operation::{Handler, Operation, Support};
+use crate::routing::table::TABLE;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::FORWARDED_SCHEME;
-use crate::s3::operation::{Handler, Operation, Support};
-use crate::s3::table::TABLE;
 use crate::store::ObjectStore;
-
-/// How far the `POST` operation is there.
-pub(crate) const POST: Support = Support::Full(Handler::PostObject);
+use crate::tags::{Tag, Tags};
 
 /// What a field stands for the name of the file in.
 const FILE_NAME: &str = "${filename}";

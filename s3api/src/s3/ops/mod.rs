@@ -9,6 +9,7 @@ pub(super) mod delete;
 pub(crate) mod dto;
 pub(super) mod form;
 mod list;
+pub(crate) mod metadata;
 mod multipart;
 mod put;
 mod read;
@@ -16,17 +17,17 @@ pub(super) mod settings;
 pub(crate) mod tagging;
 
 use hyper::header::USER_AGENT;
-pub(crate) use multipart::completion::named_parts;
-pub(crate) use settings::fixed::document;
 
 use super::call::Call;
-use super::fault::{Code, Fault};
-use super::operation::{Handler, Operation, Scope, Support};
+use super::door::Door;
 use crate::bucket::{Action, Caller};
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::xml::escape;
+use crate::routing::operation::{Handler, Operation, Scope, Support};
 use crate::store::ObjectStore;
+
+pub(crate) use multipart::completion::named_parts;
 
 /// Runs an operation, if it does what the request asks for.
 pub(crate) async fn run<S: ObjectStore>(

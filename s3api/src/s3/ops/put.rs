@@ -3,23 +3,23 @@
 use hyper::StatusCode;
 use hyper::header::ETAG;
 
-use super::acl;
 use super::dto::with_checksum;
 use super::settings::encryption;
 use super::settings::lifecycle::with_end;
+use super::{acl, metadata};
 use crate::bucket::Action;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::Fault;
 use crate::http::headers;
 use crate::s3::call::Call;
-use crate::s3::fault::Fault;
+use crate::s3::door::Door;
 use crate::store::{ObjectStore, PutObject};
 
 pub(crate) async fn put<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
     let bucket = call.bucket(door, Action::Write).await?;
     let (key, origin) = (call.object()?, call.origin()?);
     let mut put = PutObject {
-        metadata: headers::metadata(&call.headers)?,
+        metadata: metadata::parse(&call.headers)?,
         condition: headers::write_condition(&call.headers)?,
     };
     acl::own(&call, &bucket, &mut put.metadata)?;

@@ -8,20 +8,20 @@ use hyper::header::{
 use super::dto::{checksum_headers, with_checksum};
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_end;
-use super::tagging;
-use crate::body::checksum::ChecksumKind;
+use super::{metadata, tagging};
 use crate::bucket::{BucketInfo, Caller};
+use crate::checksum::ChecksumKind;
 use crate::error::StoreError;
-use crate::front::Door;
 use crate::http::answer::{Answer, Content};
+use crate::http::fault::{Code, Fault};
 use crate::http::range::{self, Extent};
 use crate::http::{clock, headers};
 use crate::object::condition::{EtagSet, ReadVerdict};
-use crate::object::multipart::PART_NUMBER_MAX;
 use crate::object::{Etag, ObjectInfo, Timestamp};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::Gate;
+use crate::store::multipart::PART_NUMBER_MAX;
 use crate::store::{ObjectReader, ObjectStore};
 
 /// The parameters that replace headers of the answer.
@@ -101,7 +101,7 @@ fn head_of<S>(door: &Door<S>, call: &Call, info: &ObjectInfo) -> Result<(Answer,
         .header(ETAG, info.etag.to_string())
         .header(LAST_MODIFIED, clock::http(info.modified))
         .header(ACCEPT_RANGES, "bytes");
-    for (name, value) in headers::of_metadata(&info.metadata) {
+    for (name, value) in metadata::to_headers(&info.metadata) {
         answer = answer.header(name, value);
     }
     answer = with_encryption(answer, &info.metadata).opt_header(

@@ -8,25 +8,16 @@ use s3s::dto;
 
 use super::action;
 use super::read::check_version;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::{headers, xml};
-use crate::object::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, Tag, Tags};
 use crate::object::{BesideChange, Metadata};
+use crate::routing::operation::{Operation, Scope};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::{Handler, Operation, Scope, Support};
+use crate::s3::door::Door;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
-
-/// How far the `DELETE` operations are there.
-pub(crate) const DELETE: Support = Support::Full(Handler::Tagging);
-/// How far the `GET` operations are there.
-pub(crate) const GET: Support = Support::Full(Handler::Tagging);
-/// How far the `PUT` operations are there.
-pub(crate) const PUT: Support = Support::Full(Handler::Tagging);
-/// The headers of other operations that are honoured.
-pub(crate) const HEADERS: &[&str] = &[HEADER];
+use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, Tag, Tags};
 
 const DIRECTIVE: &str = "x-amz-tagging-directive";
 

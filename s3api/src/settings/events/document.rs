@@ -7,9 +7,9 @@ use s3s::dto;
 use sha2::{Digest, Sha256};
 
 use super::{Notifications, Rule};
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
 use crate::object::hex;
-use crate::s3::fault::{Code, Fault};
 
 const RULES_MAX: usize = 100;
 const ID_MAX_CHARS: usize = 255;

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::s3::fault::Code;
+use crate::http::fault::Code;
 
 fn configuration(queue: &str) -> Vec<u8> {
     let head = "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">";

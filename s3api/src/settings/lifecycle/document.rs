@@ -4,11 +4,10 @@ use s3s::dto;
 use sha2::{Digest, Sha256};
 
 use super::{DAY_MS, Expiration, Filter, Lifecycle, RULES_MAX, Rule};
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
-use crate::object::tags::{Tag, Tags};
 use crate::object::{Timestamp, hex};
-use crate::s3::fault::{Code, Fault};
-use crate::s3::ops::dto as ours;
+use crate::tags::{Tag, Tags};
 
 const ID_MAX_CHARS: usize = 255;
 
@@ -39,7 +38,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(dto::BucketLifecycleConfiguratio
         rule.id = Some(meant.id.clone());
         // The date may have come with the offset of a time zone, which the writer of documents would lose.
         if let (Some(expiration), Some(Expiration::From(date))) = (&mut rule.expiration, meant.expiration) {
-            expiration.date = ours::time(date);
+            expiration.date = xml::time(date);
         }
         rules.push(meant);
     }
@@ -124,7 +123,7 @@ fn expiration_of(expiration: &dto::LifecycleExpiration) -> Result<Option<Expirat
 }
 
 fn midnight(date: &dto::Timestamp) -> Result<Timestamp, Fault> {
-    let midnight = ours::read_time(date).filter(|time| time.ms() % DAY_MS == 0);
+    let midnight = xml::read_time(date).filter(|time| time.ms() % DAY_MS == 0);
     midnight.ok_or_else(|| argument("'Date' must be at midnight GMT"))
 }
 

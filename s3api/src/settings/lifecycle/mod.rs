@@ -9,7 +9,7 @@ mod document;
 pub(crate) use document::accept;
 
 use crate::object::Timestamp;
-use crate::object::tags::{Tag, Tags};
+use crate::tags::{Tag, Tags};
 
 /// The most rules of a bucket.
 pub const RULES_MAX: usize = 1000;

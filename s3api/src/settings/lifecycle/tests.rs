@@ -1,7 +1,7 @@
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
-use crate::s3::fault::{Code, Fault};
+use crate::http::fault::{Code, Fault};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 /// 2014-01-15 00:00 UTC.

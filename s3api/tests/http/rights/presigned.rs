@@ -1,13 +1,14 @@
 //! Presigned URLs, as the SDKs make them with their defaults and as anybody opens them. What the client that opens one
 //! adds must not add meaning.
 
-use crate::common::{Answer, Call, KEY, SECRET, Server};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 use tokio::io::AsyncWriteExt as _;
-use trellis_s3api::body::checksum::{Algorithm, Checksum};
+use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::front::TABLE;
 use trellis_s3api::object::hex;
+
+use crate::common::{Answer, Call, KEY, SECRET, Server};
 
 /// A call of a whole URL.
 async fn open(server: &Server, method: &str, url: &str, change: impl FnOnce(Call) -> Call) -> Answer {

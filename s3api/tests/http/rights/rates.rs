@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use tokio::io::AsyncWriteExt;
-use trellis_s3api::access::rate::{Rate, Rates};
+use trellis_s3api::access::rate::Rates;
+use trellis_s3api::bucket::Rate;
 use trellis_s3api::front::FrontDoorConfig;
 
 use crate::common::{Answer, Call, GUEST, KEY, Server};

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
-use trellis_s3api::access::is_public;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::port::Port;
+use trellis_s3api::settings::access::is_public;
 use trellis_s3api::store::ObjectStore as _;
 
 use crate::common::{Answer, Call, GUEST, KEY, Server};

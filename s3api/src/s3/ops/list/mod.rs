@@ -8,12 +8,12 @@ use s3s::dto;
 
 use super::dto::Coding;
 use crate::bucket::Action;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::Fault;
 use crate::http::uri::Query as Parameters;
 use crate::http::xml;
 use crate::s3::call::Call;
-use crate::s3::fault::Fault;
+use crate::s3::door::Door;
 use crate::store::ObjectStore;
 use crate::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
 use crate::store::scan::UploadBound;

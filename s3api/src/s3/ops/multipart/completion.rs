@@ -4,11 +4,11 @@
 
 use s3s::xml::{DeError, DeResult, Deserialize, DeserializeContent, Deserializer};
 
-use crate::body::checksum::{Algorithm, Checksum};
+use crate::checksum::{Algorithm, Checksum};
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
 use crate::object::Etag;
-use crate::object::multipart::{NamedPart, PART_NUMBER_MAX};
-use crate::s3::fault::{Code, Fault};
+use crate::store::multipart::{NamedPart, PART_NUMBER_MAX};
 
 /// How deep elements may lie in one that nobody knows.
 pub(crate) const UNKNOWN_MAX_DEPTH: u32 = 16;

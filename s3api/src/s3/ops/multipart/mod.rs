@@ -7,19 +7,18 @@ use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName};
 use s3s::dto;
 
-use super::acl;
-use super::dto as ours;
 use super::dto::WithChecksum;
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_end;
-use crate::body::checksum::{Algorithm, ChecksumKind, without_parts};
+use super::{acl, dto as ours, metadata};
 use crate::bucket::Action;
-use crate::front::Door;
+use crate::checksum::{Algorithm, ChecksumKind, without_parts};
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::{headers, xml};
-use crate::object::multipart::{Completion, PART_NUMBER_MAX};
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
+use crate::store::multipart::{Completion, PART_NUMBER_MAX};
 use crate::store::scan::UploadId;
 use crate::store::{NewUpload, ObjectStore, PartTarget};
 use completion::named_parts;
@@ -29,7 +28,7 @@ pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
     let (key, origin) = (call.object()?, call.origin()?);
     let checksum = agreement(&call)?;
     let mut new = NewUpload {
-        metadata: headers::metadata(&call.headers)?,
+        metadata: metadata::parse(&call.headers)?,
         checksum,
     };
     acl::own(&call, &bucket, &mut new.metadata)?;
@@ -156,7 +155,7 @@ pub(crate) async fn complete<S: ObjectStore>(door: &Door<S>, call: Call) -> Resu
 }
 
 /// The checksum of the whole object; one over parts may end in `-` and their number.
-fn whole_checksum(call: &Call) -> Result<Option<crate::body::checksum::Checksum>, Fault> {
+fn whole_checksum(call: &Call) -> Result<Option<crate::checksum::Checksum>, Fault> {
     let mut plain = call.headers.clone();
     for algorithm in Algorithm::ALL {
         let Some(text) = headers::text(&call.headers, algorithm.header())? else {

@@ -6,16 +6,16 @@ use s3s::dto;
 
 use super::upload_id;
 use crate::bucket::{AccessKey, Action, BucketInfo, EVERYONE};
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::Fault;
 use crate::http::xml;
-use crate::object::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::s3::call::Call;
-use crate::s3::fault::Fault;
+use crate::s3::door::Door;
 use crate::s3::ops::dto as ours;
 use crate::s3::ops::dto::{Coding, PartList, WithChecksum};
 use crate::s3::ops::list::{coding, common_prefixes, count, limit};
 use crate::store::listing::{Entry, Query, list_uploads};
+use crate::store::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::store::scan::{UploadBound, UploadId, UploadInfo};
 use crate::store::{ObjectStore, Rest};
 
@@ -71,7 +71,7 @@ fn line(upload: &UploadInfo, coding: Coding, bucket: &BucketInfo) -> dto::Multip
     dto::MultipartUpload {
         checksum_algorithm: upload.checksum.map(|(algorithm, _)| ours::algorithm(algorithm)),
         checksum_type: upload.checksum.map(|(_, kind)| ours::kind(kind)),
-        initiated: ours::time(upload.initiated),
+        initiated: xml::time(upload.initiated),
         initiator: ours::initiator(initiator),
         key: Some(coding.apply(upload.key.as_str())),
         owner: ours::owner(owner),
@@ -122,7 +122,7 @@ pub(crate) async fn parts<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<
 fn part_line(part: &PartInfo, upload: &UploadInfo) -> WithChecksum<dto::Part> {
     let line = dto::Part {
         e_tag: ours::etag(&part.etag),
-        last_modified: ours::time(part.modified),
+        last_modified: xml::time(part.modified),
         part_number: Some(i32::from(part.number)),
         size: i64::try_from(part.size).ok(),
         ..dto::Part::default()

@@ -4,12 +4,12 @@
 use hyper::StatusCode;
 use s3s::dto;
 
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::Operation;
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::s3::ops::read::check_version;
 use crate::store::ObjectStore;

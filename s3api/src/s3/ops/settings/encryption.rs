@@ -5,38 +5,24 @@ use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName};
 
 use crate::bucket::BucketInfo;
-use crate::encryption::bucket::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
 use crate::encryption::{
-    ALGORITHM, BUCKET_KEY, BodyKey, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, CustomerKey, DEFAULT_KEY, KEY_ID,
-    Locked, Method, Seal, told,
+    ALGORITHM, BUCKET_KEY, BodyKey, CONTEXT, CustomerKey, DEFAULT_KEY, KEY_ID, Locked, Method, Seal, told,
 };
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::headers;
-use crate::object::multipart::PartInfo;
 use crate::object::{Metadata, ObjectInfo};
+use crate::routing::headers::{CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION};
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
+use crate::s3::door::Door;
 use crate::s3::gate::Gate;
-use crate::s3::operation::{Handler, Operation, Support};
 use crate::s3::ops::action;
+use crate::settings::encryption::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
 use crate::settings::{Setting, SettingsChange};
+use crate::store::multipart::PartInfo;
 use crate::store::{ObjectReader, ObjectStore};
 
-/// How far the operations are there.
-pub(crate) const SUPPORT: Support = Support::Full(Handler::BucketEncryption);
-/// The headers of what makes an object.
-pub(crate) const HEADERS: &[&str] = &[ALGORITHM, KEY_ID, BUCKET_KEY, CONTEXT];
-/// The headers of a key that the customer keeps.
-pub(crate) const CUSTOMER_HEADERS: &[&str] = &[CUSTOMER_ALGORITHM, CUSTOMER_KEY, CUSTOMER_KEY_MD5];
-/// The same for the source of a copy.
-pub(crate) const SOURCE_HEADERS: &[&str] = &[
-    "x-amz-copy-source-server-side-encryption-customer-algorithm",
-    "x-amz-copy-source-server-side-encryption-customer-key",
-    "x-amz-copy-source-server-side-encryption-customer-key-md5",
-];
-
-const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-key";
 /// The longest context that a key is bound to.
 const CONTEXT_MAX_BYTES: usize = 8 << 10;
 
@@ -166,8 +152,8 @@ fn context(given: &HeaderMap) -> Result<Option<String>, Fault> {
 /// The key that the customer sent, if one was sent; `prefix` is `x-amz-copy-source-` for the source of a copy.
 pub(crate) fn customer_key<S>(door: &Door<S>, call: &Call, prefix: &str) -> Result<Option<CustomerKey>, Fault> {
     let names = match prefix {
-        "" => CUSTOMER_HEADERS,
-        _ => SOURCE_HEADERS,
+        "" => CUSTOMER_ENCRYPTION,
+        _ => SOURCE_ENCRYPTION,
     };
     let mut values = [None; 3];
     for (value, name) in values.iter_mut().zip(names) {

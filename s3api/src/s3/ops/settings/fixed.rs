@@ -1,15 +1,14 @@
 //! Questions about what cannot be set here: they are answered truthfully, as many clients ask before they start.
 
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
+use crate::http::xml::document;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::Operation;
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::s3::ops::read::check_version;
 use crate::store::ObjectStore;
-
-const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// Answers for a bucket or object that exists.
 pub(crate) async fn answer<S: ObjectStore>(
@@ -64,11 +63,6 @@ fn fixed(operation: &str) -> Result<String, Fault> {
     Ok(document(root, &content))
 }
 
-/// A document with this element as its root.
-pub(crate) fn document(root: &str, content: &str) -> String {
-    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{root} xmlns=\"{NAMESPACE}\">{content}</{root}>")
-}
-
 /// The end of a list without entries.
 fn whole() -> String {
     "<IsTruncated>false</IsTruncated>".to_owned()
@@ -77,8 +71,8 @@ fn whole() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::s3::operation::Support;
-    use crate::s3::table::TABLE;
+    use crate::routing::operation::Support;
+    use crate::routing::table::TABLE;
 
     #[test]
     fn every_fixed_operation_has_its_answer() {

@@ -3,27 +3,22 @@
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 
-use crate::front::Door;
 use crate::http::answer::Answer;
 use crate::http::clock;
+use crate::http::fault::{Code, Fault};
 use crate::http::uri::encode;
-use crate::object::tags::Tags;
 use crate::object::{ObjectInfo, ObjectKey};
+use crate::routing::headers::TRANSITION_SIZE;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::{Handler, Operation, Support};
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::settings::lifecycle::{self, DAY_MS, Lifecycle, Subject};
 use crate::settings::{Setting, Settings, SettingsChange};
 use crate::store::ObjectStore;
-
-/// How far the operations are there.
-pub(crate) const SUPPORT: Support = Support::Full(Handler::Lifecycle);
-/// From which size on objects move to other storage classes. None do, so each value means the same.
-pub(crate) const HEADERS: &[&str] = &[TRANSITION_SIZE];
+use crate::tags::Tags;
 
 const EXPIRATION: &str = "x-amz-expiration";
-const TRANSITION_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 
 /// The same answer with the day on which the object ends, if a rule of the bucket lets it.
 pub(crate) fn with_end(answer: Answer, settings: &Settings, key: &ObjectKey, info: &ObjectInfo) -> Answer {

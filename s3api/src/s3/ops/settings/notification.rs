@@ -2,18 +2,15 @@
 
 use hyper::StatusCode;
 
-use super::fixed::document;
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::Fault;
+use crate::http::xml::document;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::Fault;
-use crate::s3::operation::{Handler, Operation, Support};
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::settings::{Setting, SettingsChange, events};
 use crate::store::ObjectStore;
-
-/// How far the operations are there.
-pub(crate) const SUPPORT: Support = Support::Full(Handler::Notification);
 
 pub(crate) async fn answer<S: ObjectStore>(
     door: &Door<S>,

@@ -3,28 +3,16 @@
 use hyper::StatusCode;
 use s3s::dto;
 
-use super::fixed::document;
 use crate::access::Ownership;
-use crate::front::Door;
 use crate::http::answer::Answer;
-use crate::http::xml;
+use crate::http::fault::{Code, Fault};
+use crate::http::xml::{self, document};
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::{Handler, Operation, Support};
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
-
-/// How far the `DELETE` operations are there.
-pub(crate) const DELETE: Support = Support::Full(Handler::OwnershipControls);
-/// How far the `GET` operations are there.
-pub(crate) const GET: Support = Support::Full(Handler::OwnershipControls);
-/// How far the `PUT` operations are there.
-pub(crate) const PUT: Support = Support::Full(Handler::OwnershipControls);
-/// The headers of other operations that are honoured.
-pub(crate) const HEADERS: &[&str] = &[OWNERSHIP];
-/// The header that sets the ownership of a new bucket.
-pub(crate) const OWNERSHIP: &str = "x-amz-object-ownership";
 
 pub(crate) async fn answer<S: ObjectStore>(
     door: &Door<S>,

@@ -3,28 +3,19 @@
 use hyper::StatusCode;
 use hyper::header::CONTENT_TYPE;
 
-use super::fixed::document;
 use crate::access::PolicyRule;
 use crate::access::policy::Policy;
 use crate::bucket::AccessKey;
-use crate::front::Door;
 use crate::http::answer::{Answer, Content};
-use crate::object::tags::{Tag, Tags};
+use crate::http::fault::{Code, Fault};
+use crate::http::xml::document;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::{Handler, Operation, Support};
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
-
-/// How far the `DELETE` operations are there.
-pub(crate) const DELETE: Support = Support::Full(Handler::BucketPolicy);
-/// How far the `GET` operations are there.
-pub(crate) const GET: Support = Support::Full(Handler::BucketPolicy);
-/// How far the `PUT` operations are there.
-pub(crate) const PUT: Support = Support::Full(Handler::BucketPolicy);
-/// The owner of a bucket can always change its policy, so there is nothing to confirm.
-pub(crate) const HEADERS: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];
+use crate::tags::{Tag, Tags};
 
 pub(crate) async fn answer<S: ObjectStore>(
     door: &Door<S>,

@@ -3,23 +3,16 @@
 use hyper::StatusCode;
 use s3s::dto;
 
-use crate::front::Door;
 use crate::http::answer::Answer;
+use crate::http::fault::{Code, Fault};
 use crate::http::xml;
+use crate::routing::operation::Operation;
 use crate::s3::call::Call;
-use crate::s3::fault::{Code, Fault};
-use crate::s3::operation::{Handler, Operation, Support};
+use crate::s3::door::Door;
 use crate::s3::ops::action;
 use crate::settings::website::{DOCUMENT_MAX_BYTES, Website};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
-
-/// How far the `DELETE` operations are there.
-pub(crate) const DELETE: Support = Support::Full(Handler::BucketWebsite);
-/// How far the `GET` operations are there.
-pub(crate) const GET: Support = Support::Full(Handler::BucketWebsite);
-/// How far the `PUT` operations are there.
-pub(crate) const PUT: Support = Support::Full(Handler::BucketWebsite);
 
 pub(crate) async fn answer<S: ObjectStore>(
     door: &Door<S>,

@@ -1,0 +1,446 @@
+//! The checksums of S3: values, their text, running computation and the combination of parts.
+
+mod md5;
+pub(crate) mod together;
+
+use std::hash::Hasher as _;
+
+use crc_fast::CrcAlgorithm;
+use serde::{Deserialize, Serialize};
+use sha1::Digest as _;
+use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
+
+use md5::Md5;
+
+/// A checksum algorithm of S3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Algorithm {
+    /// CRC-32 (ISO HDLC).
+    Crc32,
+    /// CRC-32C (Castagnoli).
+    Crc32c,
+    /// CRC-64/NVME; what S3 computes when the client names none.
+    Crc64Nvme,
+    /// SHA-1.
+    Sha1,
+    /// SHA-256.
+    Sha256,
+    /// SHA-512.
+    Sha512,
+    /// MD5.
+    Md5,
+    /// XXH64 with the seed 0.
+    Xxhash64,
+    /// XXH3 with 64 bits and the seed 0.
+    Xxhash3,
+    /// XXH3 with 128 bits and the seed 0.
+    Xxhash128,
+}
+
+/// A checksum: the algorithm and the bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Checksum {
+    /// CRC-32.
+    Crc32(u32),
+    /// CRC-32C.
+    Crc32c(u32),
+    /// CRC-64/NVME.
+    Crc64Nvme(u64),
+    /// SHA-1.
+    Sha1([u8; 20]),
+    /// SHA-256.
+    Sha256([u8; 32]),
+    /// SHA-512.
+    Sha512(#[serde(with = "halves")] [u8; 64]),
+    /// MD5.
+    Md5([u8; 16]),
+    /// XXH64.
+    Xxhash64(u64),
+    /// XXH3 with 64 bits.
+    Xxhash3(u64),
+    /// XXH3 with 128 bits.
+    Xxhash128(u128),
+}
+
+/// What a checksum of an object in parts covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ChecksumKind {
+    /// The bytes of the object.
+    FullObject,
+    /// The checksums of its parts, one after the other.
+    Composite,
+}
+
+/// The checksum of an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectChecksum {
+    /// The value; for [`ChecksumKind::Composite`] the client sees it with `-` and the number of parts behind it.
+    pub value: Checksum,
+    /// What it covers.
+    pub kind: ChecksumKind,
+}
+
+/// What was computed over a body while it passed by. Only a body that ended cleanly has digests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Digests {
+    /// Its length in bytes.
+    pub size: u64,
+    /// Its MD5, or what stands for it where S3 does not show the MD5 of what is encrypted.
+    pub md5: [u8; 16],
+    /// The checksum that the client asked for (CRC64NVME if it named none) and those the store asked for.
+    pub checksums: Vec<Checksum>,
+    /// Of a part: how it is encrypted, as headers.
+    pub encryption: Vec<(&'static str, String)>,
+}
+
+/// A computation in progress.
+#[derive(Clone)]
+pub struct Hasher(State);
+
+#[derive(Clone)]
+enum State {
+    Crc(Crc, crc_fast::Digest),
+    Sha1(sha1::Sha1),
+    Sha256(sha2::Sha256),
+    Sha512(sha2::Sha512),
+    Md5(Md5),
+    Xxhash64(XxHash64),
+    Xxhash3(XxHash3_64),
+    Xxhash128(XxHash3_128),
+}
+
+impl Algorithm {
+    /// All of them.
+    pub const ALL: [Algorithm; 10] = [
+        Algorithm::Crc32,
+        Algorithm::Crc32c,
+        Algorithm::Crc64Nvme,
+        Algorithm::Sha1,
+        Algorithm::Sha256,
+        Algorithm::Sha512,
+        Algorithm::Md5,
+        Algorithm::Xxhash64,
+        Algorithm::Xxhash3,
+        Algorithm::Xxhash128,
+    ];
+
+    /// Its name, the header or trailer with its value, and the element of a document with its value.
+    const fn texts(self) -> [&'static str; 3] {
+        match self {
+            Algorithm::Crc32 => ["CRC32", "x-amz-checksum-crc32", "ChecksumCRC32"],
+            Algorithm::Crc32c => ["CRC32C", "x-amz-checksum-crc32c", "ChecksumCRC32C"],
+            Algorithm::Crc64Nvme => ["CRC64NVME", "x-amz-checksum-crc64nvme", "ChecksumCRC64NVME"],
+            Algorithm::Sha1 => ["SHA1", "x-amz-checksum-sha1", "ChecksumSHA1"],
+            Algorithm::Sha256 => ["SHA256", "x-amz-checksum-sha256", "ChecksumSHA256"],
+            Algorithm::Sha512 => ["SHA512", "x-amz-checksum-sha512", "ChecksumSHA512"],
+            Algorithm::Md5 => ["MD5", "x-amz-checksum-md5", "ChecksumMD5"],
+            Algorithm::Xxhash64 => ["XXHASH64", "x-amz-checksum-xxhash64", "ChecksumXXHASH64"],
+            Algorithm::Xxhash3 => ["XXHASH3", "x-amz-checksum-xxhash3", "ChecksumXXHASH3"],
+            Algorithm::Xxhash128 => ["XXHASH128", "x-amz-checksum-xxhash128", "ChecksumXXHASH128"],
+        }
+    }
+
+    /// Its name in `x-amz-checksum-algorithm`.
+    pub const fn name(self) -> &'static str {
+        let [name, _, _] = self.texts();
+        name
+    }
+
+    /// The algorithm of that name, in any case.
+    pub fn parse(name: &str) -> Option<Algorithm> {
+        Algorithm::ALL
+            .into_iter()
+            .find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The header or trailer that carries its value.
+    pub const fn header(self) -> &'static str {
+        let [_, header, _] = self.texts();
+        header
+    }
+
+    /// The element that carries its value in a document.
+    pub const fn element(self) -> &'static str {
+        let [_, _, element] = self.texts();
+        element
+    }
+
+    /// What it covers in an object of several parts unless the client says otherwise.
+    pub fn default_kind(self) -> ChecksumKind {
+        if self == Algorithm::Crc64Nvme {
+            ChecksumKind::FullObject
+        } else {
+            ChecksumKind::Composite
+        }
+    }
+
+    /// Whether S3 offers it with this coverage in an object of several parts: only CRCs combine to one of the whole object,
+    /// and CRC64NVME has no other.
+    pub fn offers(self, kind: ChecksumKind) -> bool {
+        match self {
+            Algorithm::Crc64Nvme => kind == ChecksumKind::FullObject,
+            Algorithm::Crc32 | Algorithm::Crc32c => true,
+            Algorithm::Sha1
+            | Algorithm::Sha256
+            | Algorithm::Sha512
+            | Algorithm::Md5
+            | Algorithm::Xxhash64
+            | Algorithm::Xxhash3
+            | Algorithm::Xxhash128 => kind == ChecksumKind::Composite,
+        }
+    }
+
+    /// Starts a computation.
+    pub fn hasher(self) -> Hasher {
+        Hasher(match self {
+            Algorithm::Crc32 => Crc::Crc32.start(),
+            Algorithm::Crc32c => Crc::Crc32c.start(),
+            Algorithm::Crc64Nvme => Crc::Crc64Nvme.start(),
+            Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
+            Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
+            Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
+            Algorithm::Md5 => State::Md5(Md5::new()),
+            Algorithm::Xxhash64 => State::Xxhash64(XxHash64::with_seed(0)),
+            Algorithm::Xxhash3 => State::Xxhash3(XxHash3_64::new()),
+            Algorithm::Xxhash128 => State::Xxhash128(XxHash3_128::new()),
+        })
+    }
+}
+
+impl Hasher {
+    /// Takes the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        match &mut self.0 {
+            State::Crc(_, digest) => digest.update(bytes),
+            State::Sha1(digest) => digest.update(bytes),
+            State::Sha256(digest) => digest.update(bytes),
+            State::Sha512(digest) => digest.update(bytes),
+            State::Md5(digest) => digest.update(bytes),
+            State::Xxhash64(digest) => digest.write(bytes),
+            State::Xxhash3(digest) => digest.write(bytes),
+            State::Xxhash128(digest) => digest.write(bytes),
+        }
+    }
+
+    /// The MD5, if it is one.
+    fn md5(&mut self) -> Option<&mut Md5> {
+        match &mut self.0 {
+            State::Md5(md5) => Some(md5),
+            State::Crc(..)
+            | State::Sha1(_)
+            | State::Sha256(_)
+            | State::Sha512(_)
+            | State::Xxhash64(_)
+            | State::Xxhash3(_)
+            | State::Xxhash128(_) => None,
+        }
+    }
+
+    /// Which algorithm this computes.
+    pub fn algorithm(&self) -> Algorithm {
+        match &self.0 {
+            State::Crc(Crc::Crc32, _) => Algorithm::Crc32,
+            State::Crc(Crc::Crc32c, _) => Algorithm::Crc32c,
+            State::Crc(Crc::Crc64Nvme, _) => Algorithm::Crc64Nvme,
+            State::Sha1(_) => Algorithm::Sha1,
+            State::Sha256(_) => Algorithm::Sha256,
+            State::Sha512(_) => Algorithm::Sha512,
+            State::Md5(_) => Algorithm::Md5,
+            State::Xxhash64(_) => Algorithm::Xxhash64,
+            State::Xxhash3(_) => Algorithm::Xxhash3,
+            State::Xxhash128(_) => Algorithm::Xxhash128,
+        }
+    }
+
+    /// The checksum of what was taken.
+    pub fn finish(self) -> Checksum {
+        match self.0 {
+            State::Crc(kind, digest) => kind.value(digest.finalize()),
+            State::Sha1(digest) => Checksum::Sha1(digest.finalize().into()),
+            State::Sha256(digest) => Checksum::Sha256(digest.finalize().into()),
+            State::Sha512(digest) => Checksum::Sha512(digest.finalize().into()),
+            State::Md5(digest) => Checksum::Md5(digest.finish()),
+            State::Xxhash64(digest) => Checksum::Xxhash64(digest.finish()),
+            State::Xxhash3(digest) => Checksum::Xxhash3(digest.finish()),
+            State::Xxhash128(digest) => Checksum::Xxhash128(digest.finish_128()),
+        }
+    }
+}
+
+/// The algorithms whose values can be combined.
+#[derive(Clone, Copy)]
+enum Crc {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+}
+
+impl Crc {
+    fn algorithm(self) -> CrcAlgorithm {
+        match self {
+            Crc::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
+            Crc::Crc32c => CrcAlgorithm::Crc32Iscsi,
+            Crc::Crc64Nvme => CrcAlgorithm::Crc64Nvme,
+        }
+    }
+
+    fn start(self) -> State {
+        State::Crc(self, crc_fast::Digest::new(self.algorithm()))
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "a 32-bit CRC fills the lower half of the register"
+    )]
+    fn value(self, register: u64) -> Checksum {
+        match self {
+            Crc::Crc32 => Checksum::Crc32(register as u32),
+            Crc::Crc32c => Checksum::Crc32c(register as u32),
+            Crc::Crc64Nvme => Checksum::Crc64Nvme(register),
+        }
+    }
+}
+
+impl Checksum {
+    /// The checksum of `bytes`.
+    pub fn of(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
+        let mut hasher = algorithm.hasher();
+        hasher.update(bytes);
+        hasher.finish()
+    }
+
+    /// Its algorithm.
+    pub fn algorithm(&self) -> Algorithm {
+        match self {
+            Checksum::Crc32(_) => Algorithm::Crc32,
+            Checksum::Crc32c(_) => Algorithm::Crc32c,
+            Checksum::Crc64Nvme(_) => Algorithm::Crc64Nvme,
+            Checksum::Sha1(_) => Algorithm::Sha1,
+            Checksum::Sha256(_) => Algorithm::Sha256,
+            Checksum::Sha512(_) => Algorithm::Sha512,
+            Checksum::Md5(_) => Algorithm::Md5,
+            Checksum::Xxhash64(_) => Algorithm::Xxhash64,
+            Checksum::Xxhash3(_) => Algorithm::Xxhash3,
+            Checksum::Xxhash128(_) => Algorithm::Xxhash128,
+        }
+    }
+
+    /// Its bytes, most significant first.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Checksum::Crc32(value) | Checksum::Crc32c(value) => value.to_be_bytes().to_vec(),
+            Checksum::Crc64Nvme(value) | Checksum::Xxhash64(value) | Checksum::Xxhash3(value) => {
+                value.to_be_bytes().to_vec()
+            }
+            Checksum::Sha1(value) => value.to_vec(),
+            Checksum::Sha256(value) => value.to_vec(),
+            Checksum::Sha512(value) => value.to_vec(),
+            Checksum::Md5(value) => value.to_vec(),
+            Checksum::Xxhash128(value) => value.to_be_bytes().to_vec(),
+        }
+    }
+
+    /// Its text on the wire.
+    pub fn to_base64(&self) -> String {
+        base64_simd::STANDARD.encode_to_string(self.to_bytes())
+    }
+
+    /// Reads the text on the wire; `None` if it is not base64 of the right length.
+    pub fn from_base64(algorithm: Algorithm, text: &str) -> Option<Checksum> {
+        let bytes = base64_simd::STANDARD.decode_to_vec(text).ok()?;
+        Some(match algorithm {
+            Algorithm::Crc32 => Checksum::Crc32(u32::from_be_bytes(bytes.try_into().ok()?)),
+            Algorithm::Crc32c => Checksum::Crc32c(u32::from_be_bytes(bytes.try_into().ok()?)),
+            Algorithm::Crc64Nvme => Checksum::Crc64Nvme(u64::from_be_bytes(bytes.try_into().ok()?)),
+            Algorithm::Sha1 => Checksum::Sha1(bytes.try_into().ok()?),
+            Algorithm::Sha256 => Checksum::Sha256(bytes.try_into().ok()?),
+            Algorithm::Sha512 => Checksum::Sha512(bytes.try_into().ok()?),
+            Algorithm::Md5 => Checksum::Md5(bytes.try_into().ok()?),
+            Algorithm::Xxhash64 => Checksum::Xxhash64(u64::from_be_bytes(bytes.try_into().ok()?)),
+            Algorithm::Xxhash3 => Checksum::Xxhash3(u64::from_be_bytes(bytes.try_into().ok()?)),
+            Algorithm::Xxhash128 => Checksum::Xxhash128(u128::from_be_bytes(bytes.try_into().ok()?)),
+        })
+    }
+
+    /// The checksum of the bytes of `self` followed by `len` bytes whose checksum is `next`; `None` if the two differ in
+    /// algorithm or it is not a CRC.
+    pub fn combine(self, next: Checksum, len: u64) -> Option<Checksum> {
+        let (crc, a, b) = match (self, next) {
+            (Checksum::Crc32(a), Checksum::Crc32(b)) => (Crc::Crc32, a.into(), b.into()),
+            (Checksum::Crc32c(a), Checksum::Crc32c(b)) => (Crc::Crc32c, a.into(), b.into()),
+            (Checksum::Crc64Nvme(a), Checksum::Crc64Nvme(b)) => (Crc::Crc64Nvme, a, b),
+            _ => return None,
+        };
+        Some(crc.value(crc_fast::checksum_combine(crc.algorithm(), a, b, len)))
+    }
+}
+
+/// Arrays of up to 32 bytes are what `serde` knows.
+mod halves {
+    use std::array::from_fn;
+
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
+        let halves: [[u8; 32]; 2] = from_fn(|half| from_fn(|place| bytes[half * 32 + place]));
+        halves.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Error> {
+        let halves = <[[u8; 32]; 2]>::deserialize(deserializer)?;
+        Ok(from_fn(|place| halves[place / 32][place % 32]))
+    }
+}
+
+impl ObjectChecksum {
+    /// The text on the wire; `parts` is the number of parts of the object.
+    pub fn to_text(&self, parts: usize) -> String {
+        match self.kind {
+            ChecksumKind::FullObject => self.value.to_base64(),
+            ChecksumKind::Composite => format!("{}-{parts}", self.value.to_base64()),
+        }
+    }
+}
+
+/// The checksum in a text that [`ObjectChecksum::to_text`] may have written.
+pub(crate) fn without_parts(text: &str) -> &str {
+    text.split_once('-').map_or(text, |(value, _)| value)
+}
+
+impl ChecksumKind {
+    /// Its name in `x-amz-checksum-type`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ChecksumKind::FullObject => "FULL_OBJECT",
+            ChecksumKind::Composite => "COMPOSITE",
+        }
+    }
+
+    /// The kind of that name.
+    pub fn parse(name: &str) -> Option<ChecksumKind> {
+        [ChecksumKind::FullObject, ChecksumKind::Composite]
+            .into_iter()
+            .find(|kind| kind.name() == name)
+    }
+}
+
+impl Digests {
+    /// The checksum in `algorithm`, if it was computed.
+    pub fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
+        self.checksums
+            .iter()
+            .copied()
+            .find(|checksum| checksum.algorithm() == algorithm)
+    }
+
+    /// The checksum to keep with an object that came in one piece: the one the client asked for.
+    pub fn object_checksum(&self) -> Option<ObjectChecksum> {
+        self.checksums.first().map(|&value| ObjectChecksum {
+            value,
+            kind: ChecksumKind::FullObject,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,173 @@
+//! Checksums are those that others compute.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use proptest::collection::vec as vectors;
+use proptest::prelude::{Strategy, any, prop_assert_eq, prop_oneof, proptest};
+
+use super::together::Participant;
+use super::*;
+
+/// What `awscrt` 0.38 and Python's `hashlib` say of nothing, of nine digits, and of all bytes eight times over, which is
+/// long enough for every path of XXH3.
+const KNOWN: [(Algorithm, [&str; 3]); 10] = [
+    (Algorithm::Crc32, ["AAAAAA==", "y/Q5Jg==", "n17dWA=="]),
+    (Algorithm::Crc32c, ["AAAAAA==", "4waSgw==", "XzKLMQ=="]),
+    (Algorithm::Crc64Nvme, ["AAAAAAAAAAA=", "rosUhgp5mIg=", "iZ519nKzzD8="]),
+    (
+        Algorithm::Sha1,
+        [
+            "2jmj7l5rSw0yVb/vlWAYkK/YBwk=",
+            "98O8HYCOBHMq32eZZczDTKeuNEE=",
+            "8QzP3mDBfbJufYXTVmXHZh276yw=",
+        ],
+    ),
+    (
+        Algorithm::Sha256,
+        [
+            "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=",
+            "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
+            "EPw8UaFS6Q5bkDGbYB2SzPNykO9Tw1/5JQdofYqRGgg=",
+        ],
+    ),
+    (
+        Algorithm::Sha512,
+        [
+            "z4PhNX7vuL3xVChQ1m2AB9Yg5AULVxXcg/SpIdNs6c5H0NE8XYXysP+DGNKHfuwvY7kxvUdBeoGlODJ6+SfaPg==",
+            "2eZ2LdHI6vbWGzxhkvxAjU1tXxF20MKRabwk5xw/J0rSf81YEbMT1oH35V7ALXPUmclUVba1u1A6z1dPuo/+hQ==",
+            "N4YOfSXZ+YQ+PccTlXNCBP0TrSM5FjJfmT487j8RNvnJZghwzEnY4H2hV2JxpsmkJGD83p2y8dLC+y2/t/SB1A==",
+        ],
+    ),
+    (
+        Algorithm::Md5,
+        [
+            "1B2M2Y8AsgTpgAmY7PhCfg==",
+            "JfnnlDI7RTiF9RgfG2JNCw==",
+            "FXapTWyzNN0SbLHCfxng8g==",
+        ],
+    ),
+    (Algorithm::Xxhash64, ["70bbN1HY6Zk=", "jLhB20DmroM=", "aFNKSLe/X00="]),
+    (Algorithm::Xxhash3, ["LQaABTjTlMI=", "ctyxi2ehff8=", "3UIEcf+WvQA="]),
+    (
+        Algorithm::Xxhash128,
+        [
+            "maoG0wFHmNhgAcMkRo1Jfw==",
+            "MxGUd+3l3NXpcWQnaB1YYA==",
+            "33Pgdo3Rg/rdQgRx/5a9AA==",
+        ],
+    ),
+];
+
+#[test]
+fn known_values() {
+    assert_eq!(KNOWN.map(|(algorithm, _)| algorithm), Algorithm::ALL);
+    let all: Vec<u8> = (0..=255).collect();
+    for (algorithm, values) in KNOWN {
+        let of = |bytes: &[u8]| Checksum::of(algorithm, bytes).to_base64();
+        assert_eq!([of(b""), of(b"123456789"), of(&all.repeat(8))], values);
+        // How a body is cut does not matter.
+        let mut hasher = algorithm.hasher();
+        all.repeat(8).chunks(7).for_each(|piece| hasher.update(piece));
+        assert_eq!(hasher.finish().to_base64(), values[2]);
+    }
+}
+
+#[test]
+fn names_are_made_alike() {
+    for algorithm in Algorithm::ALL {
+        let name = algorithm.name();
+        assert_eq!(algorithm.header(), format!("x-amz-checksum-{}", name.to_lowercase()));
+        assert_eq!(algorithm.element(), format!("Checksum{name}"));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_checksum_is_read_as_it_was_written(data in any::<Vec<u8>>(), cut in any::<usize>()) {
+        for algorithm in Algorithm::ALL {
+            let checksum = Checksum::of(algorithm, &data);
+            let text = checksum.to_base64();
+            prop_assert_eq!(Checksum::from_base64(algorithm, &text), Some(checksum));
+            prop_assert_eq!(Checksum::from_base64(algorithm, &text[..cut % text.len()]), None);
+        }
+    }
+}
+
+#[test]
+fn wrong_lengths_are_refused() {
+    for algorithm in Algorithm::ALL {
+        assert_eq!(Checksum::from_base64(algorithm, "AAA="), None);
+        assert_eq!(Checksum::from_base64(algorithm, "?"), None);
+        assert_eq!(Algorithm::parse(&algorithm.name().to_lowercase()), Some(algorithm));
+    }
+}
+
+proptest! {
+    #[test]
+    fn crcs_combine_and_hashes_do_not(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
+        for algorithm in Algorithm::ALL {
+            let whole = Checksum::of(algorithm, &[&a[..], &b[..]].concat());
+            let joined = Checksum::of(algorithm, &a).combine(Checksum::of(algorithm, &b), b.len() as u64);
+            prop_assert_eq!(joined, algorithm.offers(ChecksumKind::FullObject).then_some(whole));
+        }
+    }
+
+    #[test]
+    fn a_checksum_over_parts_is_read_without_their_number(data in any::<Vec<u8>>(), parts in 1..10_000_usize) {
+        for (algorithm, kind) in Algorithm::ALL.into_iter().zip([ChecksumKind::FullObject, ChecksumKind::Composite].into_iter().cycle()) {
+            let value = Checksum::of(algorithm, &data);
+            let text = ObjectChecksum { value, kind }.to_text(parts);
+            prop_assert_eq!(Checksum::from_base64(algorithm, without_parts(&text)), Some(value));
+        }
+    }
+}
+
+/// Lengths around those at which MD5 begins a block, and others.
+fn streams(most: usize) -> impl Strategy<Value = Vec<(Vec<u8>, usize)>> {
+    let length = prop_oneof![0..200_usize, 54..66_usize, 118..130_usize, 1_000..5_000_usize];
+    let stream =
+        (length, any::<u8>()).prop_map(|(length, first)| (0..length).map(|place| first ^ place as u8).collect());
+    vectors((stream, 1..300_usize), 1..=most)
+}
+
+fn md5_of(bytes: &[u8]) -> [u8; 16] {
+    ::md5::Md5::digest(bytes).into()
+}
+
+proptest! {
+    #[test]
+    fn md5_is_the_same_alone_and_beside_others(streams in streams(2 * md5::LANES + 1)) {
+        let mut hashers = vec![Md5::new(); streams.len()];
+        let mut pieces: Vec<_> = streams.iter().map(|(bytes, step)| bytes.chunks(*step)).collect();
+        while pieces.iter().any(|pieces| pieces.len() > 0) {
+            let next = pieces.iter_mut().map(|pieces| pieces.next().unwrap_or_default());
+            md5::update_all(hashers.iter_mut().zip(next));
+        }
+        for ((bytes, step), hasher) in streams.iter().zip(hashers) {
+            let mut alone = Md5::new();
+            bytes.chunks(*step).for_each(|piece| alone.update(piece));
+            prop_assert_eq!([hasher.finish(), alone.finish()], [md5_of(bytes); 2]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn bodies_that_are_hashed_together_keep_their_checksums() {
+    let body = |number: u8| async move {
+        let algorithms = [Algorithm::Md5, Algorithm::Sha256, Algorithm::Crc64Nvme];
+        let bytes = Bytes::from(vec![number; 50_000 + 10_000 * usize::from(number)]);
+        let mut together = Participant::new().unwrap();
+        let mut hashers = algorithms.map(Algorithm::hasher).to_vec();
+        for from in (0..bytes.len()).step_by(30_000) {
+            together
+                .hash(&mut hashers, bytes.slice(from..bytes.len().min(from + 30_000)))
+                .await;
+            // Others go on, and this one may be late.
+            tokio::task::yield_now().await;
+        }
+        together.settle(&mut hashers).await;
+        let found: Vec<Checksum> = hashers.into_iter().map(Hasher::finish).collect();
+        assert_eq!(found, algorithms.map(|algorithm| Checksum::of(algorithm, &bytes)));
+    };
+    join_all((0..20).map(body)).await;
+}

@@ -1,0 +1,51 @@
+//! Headers that both the table and the operations name.
+
+use crate::access::acl::ACL;
+use crate::encryption::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID};
+use crate::tags::HEADER;
+
+pub(crate) const FULL_CONTROL: &str = "x-amz-grant-full-control";
+pub(crate) const READ: &str = "x-amz-grant-read";
+pub(crate) const READ_ACP: &str = "x-amz-grant-read-acp";
+pub(crate) const WRITE: &str = "x-amz-grant-write";
+pub(crate) const WRITE_ACP: &str = "x-amz-grant-write-acp";
+pub(crate) const GRANTS: &[&str] = &[ACL, FULL_CONTROL, READ, READ_ACP, WRITE_ACP];
+
+/// The header that only lists which are set by themselves have, and those of new buckets.
+pub(crate) const WRITE_GRANT: &[&str] = &[WRITE];
+
+pub(crate) const OBJECT_IF_MATCH: &str = "x-amz-object-if-match";
+/// The headers of what changes an annotation.
+pub(crate) const ANNOTATION_CONDITIONS: &[&str] = &[OBJECT_IF_MATCH];
+
+pub(crate) const IF_SIZE: &str = "x-amz-if-match-size";
+pub(crate) const IF_MODIFIED: &str = "x-amz-if-match-last-modified-time";
+/// The headers that ask for more than an entity tag.
+pub(crate) const DELETE_CONDITIONS: &[&str] = &[IF_SIZE, IF_MODIFIED];
+
+pub(crate) const TAGS: &[&str] = &[HEADER];
+
+pub(crate) const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-key";
+/// The headers of what makes an object.
+pub(crate) const ENCRYPTION: &[&str] = &[ALGORITHM, KEY_ID, BUCKET_KEY, CONTEXT];
+
+/// The headers of a key that the customer keeps.
+pub(crate) const CUSTOMER_ENCRYPTION: &[&str] = &[CUSTOMER_ALGORITHM, CUSTOMER_KEY, CUSTOMER_KEY_MD5];
+
+/// The same for the source of a copy.
+pub(crate) const SOURCE_ENCRYPTION: &[&str] = &[
+    "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    "x-amz-copy-source-server-side-encryption-customer-key",
+    "x-amz-copy-source-server-side-encryption-customer-key-md5",
+];
+
+/// The header that sets the ownership of a new bucket.
+pub(crate) const OWNERSHIP: &str = "x-amz-object-ownership";
+pub(crate) const OBJECT_OWNERSHIP: &[&str] = &[OWNERSHIP];
+
+pub(crate) const TRANSITION_SIZE: &str = "x-amz-transition-default-minimum-object-size";
+/// From which size on objects move to other storage classes. None do, so each value means the same.
+pub(crate) const TRANSITIONS: &[&str] = &[TRANSITION_SIZE];
+
+/// The owner of a bucket can always change its policy, so there is nothing to confirm.
+pub(crate) const SELF_LOCKOUT: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];

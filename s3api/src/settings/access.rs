@@ -1,0 +1,70 @@
+//! What the settings of a bucket say about who may do what.
+
+use std::collections::BTreeSet;
+
+use super::website::Website;
+use super::{Setting, Settings};
+use crate::access::acl::Acl;
+use crate::access::policy::Policy;
+use crate::access::{Block, Ownership, PolicyRule, Rules};
+use crate::bucket::{Access, AccessKey, BucketInfo, EVERYONE};
+use crate::tags::Tags;
+
+/// Whether everybody, or everybody with any access key, may read, list or write something by the rules of the bucket, or read
+/// its objects as a website. Single objects can be public in a bucket that is not.
+pub fn is_public(bucket: &BucketInfo, settings: &Settings) -> bool {
+    let rules = settings.rules(bucket);
+    let by_grant = bucket
+        .grants
+        .iter()
+        .any(|grant| grant.key.as_str() == EVERYONE && grant.access != Access::None);
+    let by_policy = match &rules.policy {
+        PolicyRule::Known { is_public, .. } => *is_public,
+        PolicyRule::None | PolicyRule::Unreadable => false,
+    };
+    let by_list = rules.uses_lists() && !rules.block.ignore_acls && rules.acl.as_ref().is_some_and(Acl::is_public);
+    let is_redirect = |document: &str| matches!(Website::read(document), Ok(Website::Elsewhere(_)));
+    let by_website = settings
+        .get(Setting::Website)
+        .is_some_and(|document| !is_redirect(document));
+    by_list || ((by_grant || by_policy || by_website) && !rules.block.restrict_buckets)
+}
+
+/// The access keys that the policy of a bucket names, each once.
+pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<AccessKey> {
+    match &settings.rules(bucket).policy {
+        PolicyRule::Known { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
+        PolicyRule::None | PolicyRule::Unreadable => BTreeSet::new(),
+    }
+}
+
+impl Rules {
+    pub(super) fn of(settings: &Settings, bucket: &BucketInfo) -> Rules {
+        let policy = match settings
+            .get(Setting::Policy)
+            .map(|text| Policy::parse(text, &bucket.name))
+        {
+            None => PolicyRule::None,
+            Some(Ok(mut policy)) => {
+                if let Some(names) = settings.get(Setting::PolicyKeys).and_then(Tags::decode) {
+                    policy.resolve(&names);
+                }
+                PolicyRule::Known {
+                    is_public: policy.is_public(),
+                    policy,
+                }
+            }
+            Some(Err(_)) => PolicyRule::Unreadable,
+        };
+        // What cannot be read here was set by a later version; it counts as the strictest that it could be.
+        let block = settings.get(Setting::PublicAccessBlock);
+        let ownership = settings.get(Setting::Ownership);
+        let enforced = Ownership::BucketOwnerEnforced;
+        Rules {
+            policy,
+            block: block.map_or(Block::default(), |text| Block::parse(text).unwrap_or(Block::ALL)),
+            ownership: ownership.map(|text| Ownership::parse(text).unwrap_or(enforced)),
+            acl: settings.get(Setting::Acl).and_then(Acl::parse),
+        }
+    }
+}

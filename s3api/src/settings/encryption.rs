@@ -1,0 +1,273 @@
+//! How objects are encrypted whose writers do not say it: the document of a bucket, or a setting of the server.
+
+use std::fmt;
+use std::str::FromStr;
+
+use s3s::xml::{DeError, DeResult, Deserialize, DeserializeContent, Deserializer};
+use serde::{Deserialize as Stored, Serialize as Store};
+
+use crate::encryption::{DEFAULT_KEY, Method};
+use crate::http::fault::{Code, Fault};
+use crate::http::xml::{self, document, escape};
+
+/// The longest document.
+pub(crate) const DOCUMENT_MAX_BYTES: u64 = 16 << 10;
+/// The longest name of a key, an ARN included.
+pub(crate) const KEY_ID_MAX_BYTES: usize = 2048;
+
+/// The defaults of a bucket or of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Store, Stored)]
+pub struct Defaults {
+    /// `AES256` or `aws:kms`; none if objects stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    algorithm: Option<String>,
+    /// The key for `aws:kms`, as it was named; none for the default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(default)]
+    bucket_key: bool,
+    /// Whether nobody may write objects under keys of their own.
+    #[serde(default)]
+    blocks_customer_keys: bool,
+}
+
+/// A text names no defaults.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it must be AES256, aws:kms, or aws:kms: with the name of a key behind it")]
+pub struct InvalidDefaults;
+
+/// `AES256`, `aws:kms` or `aws:kms:NAME`.
+impl FromStr for Defaults {
+    type Err = InvalidDefaults;
+
+    fn from_str(text: &str) -> Result<Defaults, InvalidDefaults> {
+        let (algorithm, key) = match text.strip_prefix("aws:kms") {
+            None if text == "AES256" => (text, None),
+            Some("") => (text, None),
+            Some(key) => {
+                let key = key.strip_prefix(':').filter(|key| !key.is_empty() && *key != "dsse");
+                ("aws:kms", Some(key.ok_or(InvalidDefaults)?))
+            }
+            None => return Err(InvalidDefaults),
+        };
+        Ok(Defaults {
+            algorithm: Some(algorithm.to_owned()),
+            key: key.map(str::to_owned),
+            ..Defaults::default()
+        })
+    }
+}
+
+impl fmt::Display for Defaults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.algorithm.as_deref().unwrap_or_default())?;
+        match &self.key {
+            Some(key) => write!(f, ":{key}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Defaults {
+    /// The defaults that are kept for a bucket.
+    pub(crate) fn kept(text: &str) -> Option<Defaults> {
+        serde_json::from_str(text).ok()
+    }
+
+    /// The text that is kept.
+    pub(crate) fn to_text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// How an object is encrypted whose writer does not say it.
+    pub(crate) fn method(&self) -> Option<Method> {
+        Some(match self.algorithm.as_deref()? {
+            "aws:kms" => Method::Named {
+                id: self.key.clone().unwrap_or_else(|| DEFAULT_KEY.to_owned()),
+                bucket_key: self.bucket_key,
+                context: None,
+            },
+            _ => Method::Cluster,
+        })
+    }
+
+    /// Whether nobody may write objects under keys of their own.
+    pub(crate) fn blocks_customer_keys(&self) -> bool {
+        self.blocks_customer_keys
+    }
+
+    /// Reads a document, and refuses what S3 refuses.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Defaults, Fault> {
+        let Configuration(rules) = xml::read(bytes)?;
+        let Ok([rule]) = <[Rule; 1]>::try_from(rules) else {
+            return Err(Code::MalformedXML.into());
+        };
+        match rule.algorithm.as_deref() {
+            Some("aws:kms:dsse") => return Err(Fault::not_implemented("Encryption in two layers (aws:kms:dsse)")),
+            Some("AES256") if rule.key.is_some() => {
+                let text = "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms";
+                return Err(Fault::with(Code::InvalidArgument, text));
+            }
+            Some("AES256" | "aws:kms") => {}
+            None if rule.key.is_none() && !rule.blocked.is_empty() => {}
+            Some(_) | None => return Err(Code::MalformedXML.into()),
+        }
+        if rule.key.as_ref().is_some_and(|key| key.len() > KEY_ID_MAX_BYTES) {
+            return Err(Code::MalformedXML.into());
+        }
+        let known = rule
+            .blocked
+            .iter()
+            .all(|kind| matches!(kind.as_str(), "SSE-C" | "NONE"));
+        if !known {
+            return Err(Code::MalformedXML.into());
+        }
+        Ok(Defaults {
+            algorithm: rule.algorithm,
+            key: rule.key,
+            bucket_key: rule.bucket_key,
+            blocks_customer_keys: rule.blocked.iter().any(|kind| kind == "SSE-C"),
+        })
+    }
+
+    /// The document that tells the defaults.
+    pub(crate) fn document(&self) -> String {
+        let element = |name: &str, text: &str| format!("<{name}>{}</{name}>", escape(text));
+        let key = self.key.as_deref().map(|key| element("KMSMasterKeyID", key));
+        let default = self.algorithm.as_deref().map(|algorithm| {
+            let algorithm = element("SSEAlgorithm", algorithm);
+            format!(
+                "<ApplyServerSideEncryptionByDefault>{algorithm}{}</ApplyServerSideEncryptionByDefault>",
+                key.unwrap_or_default()
+            )
+        });
+        let bucket_key = element("BucketKeyEnabled", if self.bucket_key { "true" } else { "false" });
+        let blocked = match self.blocks_customer_keys {
+            true => "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes>",
+            false => "",
+        };
+        let rule = format!("<Rule>{}{bucket_key}{blocked}</Rule>", default.unwrap_or_default());
+        document("ServerSideEncryptionConfiguration", &rule)
+    }
+}
+
+/// The document, not checked yet.
+struct Configuration(Vec<Rule>);
+
+#[derive(Default)]
+struct Rule {
+    algorithm: Option<String>,
+    key: Option<String>,
+    bucket_key: bool,
+    blocked: Vec<String>,
+}
+
+impl<'xml> Deserialize<'xml> for Configuration {
+    fn deserialize(reader: &mut Deserializer<'xml>) -> DeResult<Configuration> {
+        let mut rules = Vec::new();
+        reader.named_element("ServerSideEncryptionConfiguration", |reader| {
+            reader.for_each_element(|reader, name| match name {
+                b"Rule" => {
+                    rules.push(reader.content()?);
+                    Ok(())
+                }
+                _ => Err(DeError::UnexpectedTagName),
+            })
+        })?;
+        Ok(Configuration(rules))
+    }
+}
+
+impl<'xml> DeserializeContent<'xml> for Rule {
+    fn deserialize_content(reader: &mut Deserializer<'xml>) -> DeResult<Rule> {
+        let mut rule = Rule::default();
+        reader.for_each_element(|reader, name| match name {
+            b"ApplyServerSideEncryptionByDefault" => reader.for_each_element(|reader, name| {
+                match name {
+                    b"SSEAlgorithm" => rule.algorithm = Some(reader.content()?),
+                    b"KMSMasterKeyID" => rule.key = Some(reader.content()?).filter(|key: &String| !key.is_empty()),
+                    _ => return Err(DeError::UnexpectedTagName),
+                }
+                Ok(())
+            }),
+            b"BucketKeyEnabled" => {
+                rule.bucket_key = reader.content()?;
+                Ok(())
+            }
+            b"BlockedEncryptionTypes" => reader.for_each_element(|reader, name| match name {
+                b"EncryptionType" => {
+                    rule.blocked.push(reader.content()?);
+                    Ok(())
+                }
+                _ => Err(DeError::UnexpectedTagName),
+            }),
+            _ => Err(DeError::UnexpectedTagName),
+        })?;
+        Ok(rule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(rule: &str) -> Result<Defaults, Code> {
+        let text = format!("<ServerSideEncryptionConfiguration>{rule}</ServerSideEncryptionConfiguration>");
+        Defaults::parse(text.as_bytes()).map_err(|fault| fault.code)
+    }
+
+    fn by_default(content: &str) -> String {
+        format!("<Rule><ApplyServerSideEncryptionByDefault>{content}</ApplyServerSideEncryptionByDefault></Rule>")
+    }
+
+    #[test]
+    fn a_document_comes_back_as_it_was_set() {
+        let algorithm = "<SSEAlgorithm>aws:kms</SSEAlgorithm>";
+        let sent = [
+            by_default("<SSEAlgorithm>AES256</SSEAlgorithm>"),
+            by_default(&format!("{algorithm}<KMSMasterKeyID>alias/a&amp;b</KMSMasterKeyID>")),
+            "<Rule><BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule>"
+                .into(),
+            by_default(algorithm).replace("</Rule>", "<BucketKeyEnabled>true</BucketKeyEnabled></Rule>"),
+        ];
+        for rule in sent {
+            let defaults = parse(&rule).unwrap();
+            assert_eq!(Defaults::kept(&defaults.to_text()), Some(defaults.clone()));
+            assert_eq!(Defaults::parse(defaults.document().as_bytes()), Ok(defaults), "{rule}");
+        }
+    }
+
+    #[test]
+    fn what_s3_refuses_is_refused() {
+        let refused = [
+            ("", Code::MalformedXML),
+            ("<Rule></Rule>", Code::MalformedXML),
+            (&by_default("<SSEAlgorithm>AES128</SSEAlgorithm>"), Code::MalformedXML),
+            (&by_default("<KMSMasterKeyID>a</KMSMasterKeyID>"), Code::MalformedXML),
+            (
+                &by_default("<SSEAlgorithm>AES256</SSEAlgorithm><KMSMasterKeyID>a</KMSMasterKeyID>"),
+                Code::InvalidArgument,
+            ),
+            (
+                &by_default("<SSEAlgorithm>aws:kms:dsse</SSEAlgorithm>"),
+                Code::NotImplemented,
+            ),
+        ];
+        for (rule, code) in refused {
+            assert_eq!(parse(rule), Err(code), "{rule}");
+        }
+    }
+
+    #[test]
+    fn a_setting_is_a_word_or_names_a_key() {
+        let method = |text: &str| text.parse::<Defaults>().map(|defaults| defaults.method().unwrap());
+        assert_eq!(method("AES256"), Ok(Method::Cluster));
+        for (text, key) in [("aws:kms", DEFAULT_KEY), ("aws:kms:photos", "photos")] {
+            assert_eq!(method(text).unwrap().key_name(), Some(key));
+            assert_eq!(text.parse::<Defaults>().unwrap().to_string(), text);
+        }
+        for wrong in ["", "aes256", "aws:kms:", "aws:kmsx", "aws:kms:dsse"] {
+            assert_eq!(method(wrong), Err(InvalidDefaults), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The website configuration of a bucket: AWS's document, checked and made ready for use.
+
+use hyper::StatusCode;
+use s3s::dto;
+
+use crate::http::fault::{Code, Fault};
+use crate::http::xml;
+
+/// The longest document, as on AWS.
+pub(crate) const DOCUMENT_MAX_BYTES: u64 = 128 << 10;
+/// The most routing rules, as on AWS.
+const RULES_MAX: usize = 50;
+
+/// How a bucket is served as a website.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Website {
+    /// All of it is on another host.
+    Elsewhere(Place),
+    /// Its objects are pages.
+    Here(Pages),
+}
+
+/// What the pages of a website are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Pages {
+    /// The name of the page that stands for its folder.
+    pub(crate) index: String,
+    /// The page that is shown when another cannot be.
+    pub(crate) error: Option<String>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+/// A routing rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rule {
+    /// With what the key must begin.
+    pub(crate) prefix: Option<String>,
+    /// With which status the page must have failed; without it, the rule counts before the page is looked for.
+    pub(crate) failure: Option<u16>,
+    pub(crate) place: Place,
+    pub(crate) key: NewKey,
+    /// A redirect; or `200` and `404`, which show the page in place of the one that was asked for.
+    pub(crate) status: StatusCode,
+}
+
+/// Where a redirect leads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Place {
+    /// The host of the request, if there is none.
+    pub(crate) host: Option<String>,
+    /// The protocol of the request, if there is none.
+    pub(crate) protocol: Option<String>,
+}
+
+/// What becomes of the key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum NewKey {
+    /// It stays.
+    Same,
+    /// It is this one.
+    Whole(String),
+    /// It begins with this where it began with the prefix of the rule.
+    Prefix(String),
+}
+
+impl Website {
+    /// Reads a document as it was kept.
+    pub(crate) fn read(document: &str) -> Result<Website, Fault> {
+        Website::of(xml::read(document.as_bytes())?)
+    }
+
+    /// Checks a document.
+    pub(crate) fn of(document: dto::WebsiteConfiguration) -> Result<Website, Fault> {
+        let rules = document.routing_rules.unwrap_or_default();
+        let Some(all) = document.redirect_all_requests_to else {
+            let index = document.index_document.ok_or_else(|| {
+                let text = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
+                Fault::argument("IndexDocument", "null", text)
+            })?;
+            return Pages::of(index.suffix, document.error_document.map(|error| error.key), rules).map(Website::Here);
+        };
+        if document.index_document.is_some() || document.error_document.is_some() || !rules.is_empty() {
+            return Err(invalid(
+                "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.",
+            ));
+        }
+        if all.host_name.is_empty() {
+            return Err(invalid("Valid HostName required in RedirectAllRequestsTo"));
+        }
+        place(Some(all.host_name), all.protocol).map(Website::Elsewhere)
+    }
+}
+
+impl Pages {
+    fn of(index: String, error: Option<String>, rules: Vec<dto::RoutingRule>) -> Result<Pages, Fault> {
+        if index.is_empty() || index.contains('/') {
+            let text = "The IndexDocument Suffix is not well formed";
+            return Err(Fault::argument("IndexDocument", &index, text));
+        }
+        if error.as_deref() == Some("") {
+            return Err(Fault::argument(
+                "ErrorDocument",
+                "",
+                "The ErrorDocument Key is not well formed",
+            ));
+        }
+        if rules.len() > RULES_MAX {
+            return Err(invalid(format!(
+                "{} routing rules provided, the number of routing rules in a website configuration is limited to {RULES_MAX}.",
+                rules.len()
+            )));
+        }
+        let rules: Result<Vec<Rule>, Fault> = rules.into_iter().map(Rule::of).collect();
+        Ok(Pages {
+            index,
+            error,
+            rules: rules?,
+        })
+    }
+}
+
+impl Rule {
+    fn of(rule: dto::RoutingRule) -> Result<Rule, Fault> {
+        let (prefix, failure) = match rule.condition {
+            None => (None, None),
+            Some(condition) => (condition.key_prefix_equals, condition.http_error_code_returned_equals),
+        };
+        let failure = failure.map(|code| {
+            let number = code.parse().ok().filter(|number| (400..600).contains(number));
+            let text = format!("The provided HTTP error code ({code}) is not valid. Valid codes are 4XX or 5XX.");
+            number.ok_or_else(|| invalid(text))
+        });
+        let redirect = rule.redirect;
+        let key = match (redirect.replace_key_with, redirect.replace_key_prefix_with) {
+            (None, None) => NewKey::Same,
+            (Some(key), None) => NewKey::Whole(key),
+            (None, Some(prefix)) => NewKey::Prefix(prefix),
+            (Some(_), Some(_)) => {
+                return Err(invalid(
+                    "You can only define ReplaceKeyPrefix or ReplaceKey but not both.",
+                ));
+            }
+        };
+        let rule = Rule {
+            prefix,
+            failure: failure.transpose()?,
+            place: place(redirect.host_name, redirect.protocol)?,
+            key,
+            status: status(redirect.http_redirect_code.as_deref())?,
+        };
+        let leads_nowhere = rule.place == Place::default() && rule.key == NewKey::Same;
+        if leads_nowhere {
+            let text =
+                "Redirect must contain at least one of Protocol, HostName, ReplaceKeyPrefixWith and ReplaceKeyWith";
+            return Err(Fault::with(Code::MalformedXML, text));
+        }
+        if !rule.status.is_redirection() && rule.place != Place::default() {
+            return Err(invalid(
+                "With the HTTP redirect codes 200 and 404 a page of this website is shown: HostName and Protocol cannot be provided.",
+            ));
+        }
+        Ok(rule)
+    }
+}
+
+fn place(host: Option<String>, protocol: Option<dto::Protocol>) -> Result<Place, Fault> {
+    let protocol = protocol.map(|protocol| protocol.as_str().to_owned());
+    if protocol
+        .as_ref()
+        .is_some_and(|protocol| protocol != "http" && protocol != "https")
+    {
+        return Err(invalid(
+            "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.",
+        ));
+    }
+    let host = host.filter(|host| !host.is_empty());
+    Ok(Place { host, protocol })
+}
+
+/// AWS has redirects alone.
+fn status(code: Option<&str>) -> Result<StatusCode, Fault> {
+    let Some(code) = code else {
+        return Ok(StatusCode::MOVED_PERMANENTLY);
+    };
+    let number = code
+        .parse()
+        .ok()
+        .filter(|number| [200, 404].contains(number) || (301..400).contains(number));
+    let status = number.and_then(|number| StatusCode::from_u16(number).ok());
+    status.ok_or_else(|| {
+        let text = format!("The provided HTTP redirect code ({code}) is not valid. Valid codes are 3XX except 300.");
+        invalid(text)
+    })
+}
+
+fn invalid(message: impl Into<String>) -> Fault {
+    Fault::with(Code::InvalidRequest, message.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INDEX: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>";
+
+    fn read(content: &str) -> Result<Website, (Code, String)> {
+        let document = format!("<WebsiteConfiguration>{content}</WebsiteConfiguration>");
+        Website::read(&document).map_err(|fault| (fault.code, fault.message.into_owned()))
+    }
+
+    fn rule(content: &str) -> String {
+        format!("<RoutingRule>{content}</RoutingRule>")
+    }
+
+    fn with(rules: &str) -> Result<Website, (Code, String)> {
+        read(&format!("{INDEX}<RoutingRules>{rules}</RoutingRules>"))
+    }
+
+    #[test]
+    fn documents_are_read() {
+        let Ok(Website::Here(pages)) = with(&rule(
+            "<Condition><KeyPrefixEquals>a/</KeyPrefixEquals><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>\
+             </Condition><Redirect><ReplaceKeyWith>b</ReplaceKeyWith><HttpRedirectCode>302</HttpRedirectCode></Redirect>",
+        )) else {
+            panic!("a website with pages");
+        };
+        assert_eq!((pages.index.as_str(), pages.error), ("index.html", None));
+        let rule = Rule {
+            prefix: Some("a/".to_owned()),
+            failure: Some(404),
+            place: Place::default(),
+            key: NewKey::Whole("b".to_owned()),
+            status: StatusCode::FOUND,
+        };
+        assert_eq!(pages.rules, [rule]);
+        let all =
+            "<RedirectAllRequestsTo><HostName>example.org</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>";
+        let place = Place {
+            host: Some("example.org".to_owned()),
+            protocol: Some("https".to_owned()),
+        };
+        assert_eq!(read(all), Ok(Website::Elsewhere(place)));
+    }
+
+    #[test]
+    fn what_makes_no_sense_is_refused_in_the_words_of_aws() {
+        let all = "<RedirectAllRequestsTo><HostName>example.org</HostName></RedirectAllRequestsTo>";
+        let redirect = |content: &str| with(&rule(&format!("<Redirect>{content}</Redirect>")));
+        let to = "<Redirect><HostName>a</HostName></Redirect>";
+        let on = |code: &str| {
+            let code = format!("<HttpErrorCodeReturnedEquals>{code}</HttpErrorCodeReturnedEquals>");
+            with(&rule(&format!("<Condition>{code}</Condition>{to}")))
+        };
+        let many = rule(to).repeat(51);
+        for (result, code, says) in [
+            (read(""), Code::InvalidArgument, "must be provided"),
+            (read(&format!("{INDEX}{all}")), Code::InvalidRequest, "in conjunction"),
+            (
+                read(&INDEX.replace("index", "a/index")),
+                Code::InvalidArgument,
+                "not well formed",
+            ),
+            (with(&many), Code::InvalidRequest, "51 routing rules provided"),
+            (with(&rule("")), Code::MalformedXML, ""),
+            (redirect(""), Code::MalformedXML, "at least one"),
+            (
+                redirect("<Protocol>ftp</Protocol>"),
+                Code::InvalidRequest,
+                "Invalid protocol",
+            ),
+            (
+                redirect("<HostName>a</HostName><HttpRedirectCode>300</HttpRedirectCode>"),
+                Code::InvalidRequest,
+                "(300) is not valid",
+            ),
+            (
+                redirect("<HostName>a</HostName><HttpRedirectCode>200</HttpRedirectCode>"),
+                Code::InvalidRequest,
+                "cannot be provided",
+            ),
+            (
+                redirect("<ReplaceKeyWith>a</ReplaceKeyWith><ReplaceKeyPrefixWith>b</ReplaceKeyPrefixWith>"),
+                Code::InvalidRequest,
+                "not both",
+            ),
+            (on("302"), Code::InvalidRequest, "(302) is not valid"),
+        ] {
+            let (found, message) = result.unwrap_err();
+            assert!(found == code && message.contains(says), "{found:?}: {message}");
+        }
+        assert!(with(&rule(to).repeat(50)).is_ok());
+    }
+}

@@ -1,0 +1,188 @@
+//! Tags: names with values that owners give to objects and buckets. Policies and lifecycle rules ask for them.
+
+use std::collections::BTreeSet;
+
+use crate::http::uri::{Query, encode};
+use crate::object::Metadata;
+
+/// The header that brings the tags of an object, and the name under which [`Metadata::beside`] keeps them.
+pub const HEADER: &str = "x-amz-tagging";
+/// The most tags of an object.
+pub const OBJECT_TAGS_MAX: usize = 10;
+/// The most tags of a bucket.
+pub const BUCKET_TAGS_MAX: usize = 50;
+
+/// S3 counts in UTF-16, where some characters count twice.
+const KEY_MAX_UNITS: usize = 128;
+const VALUE_MAX_UNITS: usize = 256;
+const RESERVED: &str = "aws:";
+
+/// A name and its value, which can be empty.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Tag {
+    /// Its name.
+    pub key: String,
+    /// Its value.
+    pub value: String,
+}
+
+/// Tags in the order in which they were given.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tags(Vec<Tag>);
+
+/// Why S3 does not take tags.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidTags {
+    /// There are more than allowed.
+    #[error("there are more than {0} tags")]
+    TooMany(usize),
+    /// The name is empty or too long, or has a character that tags cannot have.
+    #[error("the key {0:?} of a tag is not valid")]
+    Key(String),
+    /// The name begins with `aws:`.
+    #[error("the key {0:?} of a tag is reserved")]
+    Reserved(String),
+    /// Two tags have the same name.
+    #[error("two tags have the key {0:?}")]
+    Twice(String),
+    /// The value is too long, or has a character that tags cannot have.
+    #[error("the value {0:?} of a tag is not valid")]
+    Value(String),
+}
+
+impl Tags {
+    /// The tags of an object.
+    pub fn of(metadata: &Metadata) -> Tags {
+        let text = metadata.beside.get(HEADER);
+        text.and_then(|text| Tags::decode(text)).unwrap_or_default()
+    }
+
+    /// Tags as `x-amz-tagging` has them: like the query of an address. Nothing if they are not UTF-8.
+    pub fn decode(text: &str) -> Option<Tags> {
+        let query = Query::parse(text).ok()?;
+        let tag = |(key, value): (&str, &str)| Tag {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        };
+        Some(Tags(query.iter().map(tag).collect()))
+    }
+
+    /// The text from which [`Tags::decode`] makes the same tags.
+    pub fn encode(&self) -> String {
+        let coded = |text: &str| encode(text.as_bytes(), b"");
+        let pairs = self
+            .iter()
+            .map(|tag| format!("{}={}", coded(&tag.key), coded(&tag.value)));
+        pairs.collect::<Vec<_>>().join("&")
+    }
+
+    /// The same tags, if S3 takes them for something that can have `limit` tags.
+    pub fn checked(self, limit: usize) -> Result<Tags, InvalidTags> {
+        if self.0.len() > limit {
+            return Err(InvalidTags::TooMany(limit));
+        }
+        let mut keys = BTreeSet::new();
+        for Tag { key, value } in self.iter() {
+            if key.starts_with(RESERVED) {
+                return Err(InvalidTags::Reserved(key.clone()));
+            }
+            if key.is_empty() || !is_text(key, KEY_MAX_UNITS) {
+                return Err(InvalidTags::Key(key.clone()));
+            }
+            if !is_text(value, VALUE_MAX_UNITS) {
+                return Err(InvalidTags::Value(value.clone()));
+            }
+            if !keys.insert(key) {
+                return Err(InvalidTags::Twice(key.clone()));
+            }
+        }
+        Ok(self)
+    }
+
+    /// The value of a tag.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let found = self.iter().find(|tag| tag.key == key);
+        found.map(|tag| tag.value.as_str())
+    }
+
+    /// All of them.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Tag> {
+        self.0.iter()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl FromIterator<Tag> for Tags {
+    fn from_iter<I: IntoIterator<Item = Tag>>(tags: I) -> Tags {
+        Tags(tags.into_iter().collect())
+    }
+}
+
+/// Letters, digits and white space of all languages, and a few signs.
+fn is_text(text: &str, max_units: usize) -> bool {
+    let is_blank = |character: char| character.is_whitespace() && !character.is_control();
+    let allowed =
+        |character: char| character.is_alphanumeric() || is_blank(character) || "_.:/=+-@".contains(character);
+    text.encode_utf16().count() <= max_units && text.chars().all(allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    fn tags(pairs: &[(&str, &str)]) -> Tags {
+        let tag = |(key, value): &(&str, &str)| Tag {
+            key: (*key).to_owned(),
+            value: (*value).to_owned(),
+        };
+        pairs.iter().map(tag).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn tags_are_decoded_as_they_were_encoded(pairs in any::<Vec<(String, String)>>()) {
+            let tags: Tags = pairs.into_iter().map(|(key, value)| Tag { key, value }).collect();
+            prop_assert_eq!(Tags::decode(&tags.encode()), Some(tags));
+        }
+    }
+
+    #[test]
+    fn headers_are_read_like_queries() {
+        let decoded = Tags::decode("colour=dark+blue&b&a=x%3Dy&").unwrap();
+        assert_eq!(decoded, tags(&[("colour", "dark blue"), ("b", ""), ("a", "x=y")]));
+        assert_eq!((decoded.get("a"), decoded.get("c")), (Some("x=y"), None));
+        assert_eq!(Tags::decode("a=%ff"), None);
+        assert_eq!(Tags::decode(""), Some(Tags::default()));
+    }
+
+    #[test]
+    fn tags_have_the_limits_of_s3() {
+        let check = |pairs: &[(&str, &str)]| tags(pairs).checked(OBJECT_TAGS_MAX).err();
+        let longest = ("k".repeat(128), "v".repeat(256));
+        assert_eq!(check(&[(&longest.0, &longest.1), ("Größe 4_.:/=+-@", "")]), None);
+        let long = ("k".repeat(129), "v".repeat(257));
+        assert_eq!(check(&[(&long.0, "")]), Some(InvalidTags::Key(long.0.clone())));
+        assert_eq!(check(&[("a", &long.1)]), Some(InvalidTags::Value(long.1.clone())));
+        // Outside of the basic plane a character counts twice.
+        let wide = "\u{20000}".repeat(65);
+        assert_eq!(check(&[(&wide, "")]), Some(InvalidTags::Key(wide.clone())));
+        for odd in ["", "a&b", "a\nb", "a?", "\u{0}"] {
+            assert_eq!(check(&[(odd, "")]), Some(InvalidTags::Key(odd.to_owned())));
+        }
+        assert_eq!(check(&[("a", "<")]), Some(InvalidTags::Value("<".to_owned())));
+        assert_eq!(check(&[("aws:a", "")]), Some(InvalidTags::Reserved("aws:a".to_owned())));
+        assert_eq!(
+            check(&[("a", "1"), ("a", "2")]),
+            Some(InvalidTags::Twice("a".to_owned()))
+        );
+        let names: Vec<String> = (0..11).map(|number| number.to_string()).collect();
+        let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
+        assert_eq!(check(&many), Some(InvalidTags::TooMany(OBJECT_TAGS_MAX)));
+        assert_eq!(check(&many[1..]), None);
+    }
+}
