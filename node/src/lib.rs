@@ -4,7 +4,6 @@ pub mod admin;
 pub mod cli;
 pub mod cluster;
 pub mod config;
-pub mod console;
 pub mod env;
 pub mod events;
 pub mod folder;

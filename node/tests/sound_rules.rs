@@ -50,7 +50,7 @@ fn the_program_runs_sound_rules_and_no_others() {
 const OF_THE_DRIVER: [(&str, &str); 2] = [
     (
         "PullDoesNotWedge",
-        "a replica adopts the view of whoever pulls before it answers",
+        "a replica adopts the view of the node that pulls before it answers",
     ),
     ("FloorTakenForReport", "a replica reports the rows that it has on disk"),
 ];

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::api::Refused;
+use super::refusal::Refused;
 use super::socket::{self, SOCKET_FILE};
 
 /// How long a node may take to answer; longer than any operation of its store takes.

@@ -4,38 +4,34 @@
 //! says who is at its other end, so that they need no key. Only the user that the node runs as and root are served there.
 //!
 //! Browsers and programs use a port, `port.rs`, where requests are signed with an access key or carry a token. Operators may
-//! do the same there as at the socket; what others may is listed one by one in `owners.rs`. A browser adds neither signatures
+//! do the same there as at the socket; what others may is listed one by one in `api/owners.rs`. A browser adds neither signatures
 //! nor tokens by itself, so that a page of another site cannot have it send anything that counts.
 //!
 //! [`Observer`] is the node as seen from here, [`serve`] answers at the socket, [`Client`] asks there.
 
 mod api;
-mod buckets;
 mod client;
+pub mod console;
 #[cfg(test)]
 pub(crate) mod encodings;
-mod forget;
-mod import;
 pub mod layout;
-mod me;
 mod names;
-mod openapi;
-mod owners;
 mod port;
-mod secrets;
+mod refusal;
 mod socket;
 pub mod status;
-mod tokens;
 
-pub use api::{AdminServer, Refused, serve};
-pub use buckets::{BucketDetails, NamedKey};
+pub use api::buckets::{BucketDetails, NamedKey};
+pub use api::forget::{ForgetNode, ForgottenNode};
+pub use api::import::NewImportedKey;
+pub use api::me::{Me, MyBucket};
+pub use api::secrets::NewSecret;
+pub use api::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
+pub use api::{AdminServer, serve};
 pub use client::{Client, ClientError};
-pub use forget::{ForgetNode, ForgottenNode};
-pub use import::NewImportedKey;
-pub use me::{Me, MyBucket};
 pub(crate) use names::{called, names};
 pub(crate) use port::AdminPages;
-pub use secrets::NewSecret;
+pub use refusal::Refused;
 pub use socket::{SOCKET_FILE, SocketError};
 pub use status::disks::Disks;
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
@@ -52,4 +48,3 @@ pub use status::{
     RightSummary,
 };
 pub use status::{DisksTold, LinkState, NodeDisks, NodeWork, Status, StorageStatus, Verdict};
-pub use tokens::{NewToken, Scope, TokenSecret, TokenSummary};

@@ -5,12 +5,12 @@ use hyper::header::{CACHE_CONTROL, HeaderValue, LOCATION, WWW_AUTHENTICATE};
 use hyper::{Method, Response, StatusCode};
 use trellis_s3api::portal::{Pages, Unproven, Visit, Visitor};
 
-use super::api::{ME, Refused, refused, response, route, to_json};
-use super::me::Me;
+use super::api::me::Me;
+use super::api::tokens::{self, TokenSummary};
+use super::api::{ME, openapi, owners, response, route, to_json};
+use super::console;
+use super::refusal::{Refused, refused};
 use super::status::observer::Observer;
-use super::tokens::{self, TokenSummary};
-use super::{openapi, owners};
-use crate::console;
 
 const CONSOLE: &str = "/console/";
 

@@ -7,10 +7,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::CliResult;
-use super::layout::counted;
 use super::running::runtime;
 use super::terminal::asking::CONFIG_VARIABLE;
-use super::terminal::output::{bytes, note, print, quoted};
+use super::terminal::output::{bytes, counted, note, print, quoted};
 use crate::config::{
     self, Generated, Generation, HostsGeneration, InitialLayout, generate, generate_for_hosts, parse_listen,
     write_cluster_secret,

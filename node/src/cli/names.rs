@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::status::short;
+use super::terminal::output::short;
 use crate::admin::{Client, ClientError, NodeStatus, Refused, names};
 
 /// Names by the ids of the nodes. One that has none of its own is called by its id.

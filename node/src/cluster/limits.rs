@@ -1,7 +1,7 @@
 //! Every limit of the driver, by name and with its unit.
 
 use serde::{Deserialize, Serialize};
-use trellis_s3api::object::multipart::PART_MIN_BYTES;
+use trellis_s3api::store::multipart::PART_MIN_BYTES;
 use trellis_spec::register::WriteMode;
 
 use crate::storage::BLOCK_MAX_BYTES;

@@ -39,10 +39,10 @@ pub use health::condition::{Condition, DiskHolds, DiskSeen, DiskState, LookAtDis
 pub use health::format::Unready;
 pub(crate) use health::format::in_use;
 pub use health::lost::{LostObject, LostObjects};
+pub use health::reason::Reason;
 pub use health::redundancy::{Missing, MissingCopies, Redundancy, UnderReplicated};
-pub use health::why::Reason;
 pub use layouts::dates::Dates;
-pub use layouts::epochs::{Out, Overruled};
+pub use layouts::epochs::{Fenced, Overruled};
 pub use layouts::{Known, Layouts, LayoutsError};
 pub use limits::{LimitError, Limits};
 pub use peers::logs::PeerLogs;

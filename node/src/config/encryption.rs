@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use trellis_s3api::encryption::bucket::{Defaults, InvalidDefaults};
+use trellis_s3api::settings::encryption::{Defaults, InvalidDefaults};
 
 /// How objects are encrypted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

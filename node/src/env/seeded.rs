@@ -18,7 +18,7 @@ pub(crate) enum NodeFlaw {
     ChangesLost,
     /// Every process issues its own stamps.
     StampsShared,
-    /// Whoever pulls rows is told all of them.
+    /// A node that pulls rows is told all of them.
     EmptyPulls,
     /// A block is at a majority before it counts as stored.
     BlocksAtOneNode,

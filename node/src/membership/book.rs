@@ -214,7 +214,7 @@ impl Book {
         }
     }
 
-    /// Has the whole cluster forget a node, whoever tells of it. Returns whether it was known.
+    /// Has the whole cluster forget a node, no matter who tells of it. Returns whether it was known.
     pub fn dismiss(&mut self, name: NodeName) -> Result<bool, ForgetError> {
         if self.is_dismissed(name.key) && !self.known().contains_key(&name.key) {
             return Ok(false);

@@ -36,7 +36,7 @@ enum Renewal {
 pub(super) enum Remembered<V> {
     /// Good for a while yet.
     Fresh(V),
-    /// Good now; whoever is told this looks it up again. Nobody else is told.
+    /// Good now; the caller that is told this looks it up again. Nobody else is told.
     Aging(V),
     /// Nothing, or it is too old.
     Nothing,

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{BesideChange, ObjectKey, tags};
+use trellis_s3api::object::{BesideChange, ObjectKey};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::events::{Event, Happened, Notifications, cause};
+use trellis_s3api::tags;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, BucketId, Row};
 use trellis_spec::stamp::Stamp;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use trellis_s3api::body::Body as Incoming;
-use trellis_s3api::body::checksum::Digests;
+use trellis_s3api::checksum::Digests;
 use trellis_s3api::error::StoreError;
 use trellis_spec::block::Stored;
 use trellis_spec::register::Content;

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::tags::{self, Tags};
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::lifecycle::{Lifecycle, Subject};
+use trellis_s3api::tags::{self, Tags};
 use trellis_spec::register::{Cell, Content, Fetch};
 use trellis_spec::row::{Guard, Object, Placement, Row, RowKey, Swap, Upload, UploadId, successor};
 

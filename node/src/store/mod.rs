@@ -7,7 +7,6 @@ mod blocks_out;
 mod buckets;
 mod cache;
 mod commit;
-mod encrypted;
 mod entries;
 mod events;
 mod ids;
@@ -28,12 +27,12 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential};
 use trellis_s3api::encryption::BodyKey;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Completion, PartInfo};
 use trellis_s3api::object::{BesideChange, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_s3api::settings::{Settings, SettingsChange};
+use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use trellis_s3api::store::multipart::{Completion, PartInfo};
 use trellis_s3api::store::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
 use trellis_s3api::store::{
     ByteStream, CopyObject, NewUpload, ObjectReader, ObjectStore, Origin, PartPage, PartTarget, PutObject,

@@ -71,7 +71,7 @@ fn next_frame(bytes: &Bytes, lane: Lane) -> Option<(Frame, usize)> {
     Some((header.complete(bytes.slice_ref(payload)).ok()?, taken))
 }
 
-/// What whoever connects says first: a key, and what it claims.
+/// What a peer that connects says first: a key, and what it claims.
 pub fn hellos(data: &[u8]) {
     if let Some(peer) = decode_key(data) {
         assert_eq!(encode_key(peer), data);

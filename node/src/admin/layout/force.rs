@@ -15,7 +15,7 @@ use super::preview::{planner, previewed};
 use super::report::{Force, ForceReport, ForcedReport};
 use super::words::{explain, listed, short};
 use super::{Staged, broken, forget, load, names, newest, not_elected, wrong};
-use crate::admin::api::{Refused, refused};
+use crate::admin::refusal::{Refused, refused};
 use crate::admin::status::health::Quorums;
 use crate::admin::status::observer::Observer;
 use crate::cluster::plan::{Draft, DraftError, losses};
@@ -83,7 +83,7 @@ fn not_forced(error: &ElectError, known: &BTreeSet<NodeName>) -> Refused {
             "it may be, later. Look at `trellis layout history`, and if the layout is not there, force it again, which is \
              safe"
         }
-        ElectError::Unfit(_) | ElectError::Out(_) | ElectError::Changed | ElectError::Layouts(_) => {
+        ElectError::Unfit(_) | ElectError::Fenced(_) | ElectError::Changed | ElectError::Layouts(_) => {
             return not_elected(error, known);
         }
     };

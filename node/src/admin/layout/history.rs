@@ -2,20 +2,13 @@
 
 use trellis_s3api::object::hex;
 use trellis_spec::layout::{Layout, Partition};
-use trellis_spec::quorum::NodeId;
 
 use super::force;
 use super::report::{NodeMoving, VersionReport};
+use crate::admin::status::transition::{Progress, progress_of};
 use crate::cluster::{Known, MissingCopies, Reason, Redundancy as Copies};
 use crate::config::Redundancy;
 use crate::folder::NodeName;
-
-/// Shares of rows and of blocks, and how many of them are where they belong.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Progress {
-    pub(super) synced: usize,
-    pub(crate) shares: usize,
-}
 
 /// The layouts that are known, the newest first.
 pub fn history_of(known: &Known) -> Vec<VersionReport> {
@@ -77,14 +70,5 @@ pub(super) fn progress(known: &Known, layout: &Layout) -> Progress {
             synced: sum.synced + synced,
             shares: sum.shares + shares,
         }
-    })
-}
-
-/// Of one node.
-pub(super) fn progress_of(known: &Known, layout: &Layout, node: NodeId) -> Progress {
-    let held = layout.partitions().filter(|partition| layout.holds(node, *partition));
-    held.fold(Progress::default(), |sum, partition| Progress {
-        synced: sum.synced + usize::from(known.synced(partition, node) >= layout.version),
-        shares: sum.shares + 1,
     })
 }

@@ -13,7 +13,6 @@ mod report;
 mod staged;
 #[cfg(test)]
 mod tests;
-mod transition;
 mod words;
 
 use std::collections::BTreeSet;
@@ -23,26 +22,28 @@ use hyper::StatusCode;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
 
-use super::api::{Refused, refused};
 use super::names::called;
+use super::refusal::{Refused, refused};
 use super::status::observer::Observer;
+use super::status::transition::{active, roles};
 use crate::cluster::plan::Planned;
-pub use crate::cluster::plan::{BucketLoss, Copies, Fate, Losses, Room, TooSmall, draft};
 use crate::cluster::{ElectError, Elected, Known};
 use crate::config::Redundancy;
 use crate::folder::NodeName;
 use crate::link::PeerId;
+use preview::{planned, planner};
+use words::{explain_room, explain_unfit, listed};
+
+pub use super::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
+pub use crate::cluster::plan::{BucketLoss, Copies, Fate, Losses, Room, TooSmall, draft};
 pub use force::{force, preview_force};
 pub use history::history_of;
-use preview::{planned, planner};
 pub use report::{
-    Applied, Apply, Away, Change, Force, ForceReport, ForcedReport, History, LayoutReport, LayoutState, NewRole,
-    NodeMoving, Placement, Preview, PreviewNode, PreviewZone, Role, RoleReport, StagedReport, Stuck, VersionReport,
+    Applied, Apply, Away, Change, Force, ForceReport, ForcedReport, History, LayoutReport, NewRole, NodeMoving,
+    Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
 };
 pub use staged::{Staged, StagedError, StagedNode};
-pub use transition::Transition;
 pub(super) use words::short;
-use words::{explain_room, explain_unfit, listed};
 
 /// Where changes are staged, in the data folder.
 const STAGED_FILE: &str = "layout-staged.json";
@@ -75,52 +76,12 @@ pub async fn show(observer: &Observer) -> Result<LayoutReport, Refused> {
     })
 }
 
-/// The numbers of the layouts that some partition needs.
-fn active(known: &Known, newest: &Layout) -> BTreeSet<u64> {
-    let needed = |partition| {
-        let view = known.peer.knowledge.view(partition);
-        view.lo.0..=view.hi.0
-    };
-    newest.partitions().flat_map(needed).collect()
-}
-
-/// Whether everything is where the newest layout wants it.
-pub(super) fn transition(observer: &Observer, known: &Known) -> Transition {
-    let transition = |newest| {
-        let state = LayoutState::of(active(known, newest).len());
-        Transition::of(state, &roles(observer, known, newest))
-    };
-    known.peer.knowledge.newest().map(transition).unwrap_or_default()
-}
-
 /// Checks the proof that the layout carries.
 fn proof(known: &Known, newest: &Layout) -> Placement {
     match newest.check(known.before(newest)) {
         Ok(()) => Placement::Proven,
         Err(_) => Placement::NotProven,
     }
-}
-
-fn roles(observer: &Observer, known: &Known, newest: &Layout) -> Vec<RoleReport> {
-    let role = |member: &Member| {
-        let held = newest
-            .row_partitions()
-            .filter(|partition| newest.holds(member.id, *partition));
-        let progress = history::progress_of(known, newest, member.id);
-        RoleReport {
-            id: NodeName::of(member).to_string(),
-            zone: member.zone.clone(),
-            role: Role::of(member.role),
-            tags: member.tags.clone(),
-            partitions: held.count(),
-            shares_synced: progress.synced,
-            shares: progress.shares,
-            is_connected: observer.is_connected(PeerId(member.key)),
-        }
-    };
-    let mut roles: Vec<RoleReport> = newest.members.iter().map(role).collect();
-    roles.sort_by(|a, b| (&a.zone, &a.id).cmp(&(&b.zone, &b.id)));
-    roles
 }
 
 /// Stages one change.
@@ -329,7 +290,7 @@ fn not_elected(error: &ElectError, named: &BTreeSet<NodeName>) -> Refused {
                  the layout is not there apply them again, which is safe"
             ),
         ),
-        ElectError::Out(_) => (StatusCode::CONFLICT, error.to_string()),
+        ElectError::Fenced(_) => (StatusCode::CONFLICT, error.to_string()),
         ElectError::Changed => (
             StatusCode::CONFLICT,
             format!("{error}: look again at what it would come to. Nothing was changed"),

@@ -8,12 +8,13 @@ use trellis_spec::layout::assign::{self, NodeChange};
 use trellis_spec::layout::{Layout, LayoutHash, Member};
 use trellis_spec::quorum::NodeId;
 
-use super::report::{Away, Placement, Preview, PreviewNode, PreviewZone, Role};
+use super::report::{Away, Placement, Preview, PreviewNode, PreviewZone};
 use super::staged::Staged;
 use super::words::{explain, listed, with_names};
 use super::{broken, names, newest};
-use crate::admin::api::{Refused, refused};
+use crate::admin::refusal::{Refused, refused};
 use crate::admin::status::observer::Observer;
+use crate::admin::status::transition::Role;
 use crate::cluster::plan::{Draft, DraftError, Planned, Planner, Room, Stays, Stock, WhyStays};
 use crate::config::Redundancy;
 use crate::folder::NodeName;

@@ -1,14 +1,12 @@
 //! What is said about layouts, in the very types that travel.
 
 use serde::{Deserialize, Serialize};
-use trellis_spec::layout::assign;
 
-use super::transition::Transition;
 use crate::admin::status::NodeStatus;
+use crate::admin::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 use crate::cluster::plan::{Copies, Losses, Room};
 use crate::cluster::{Missing, WorkerReport};
 use crate::config::Redundancy;
-use crate::folder::NodeName;
 
 /// The newest layout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -76,25 +74,6 @@ pub struct NodeMoving {
     pub work: Option<WorkerReport>,
 }
 
-/// Whether data move.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum LayoutState {
-    /// The newest layout is the only one that is needed.
-    Settled,
-    /// Older ones are needed until enough is copied.
-    Moving,
-}
-
-impl LayoutState {
-    pub(crate) fn of(active: usize) -> Self {
-        match active {
-            0 | 1 => LayoutState::Settled,
-            _ => LayoutState::Moving,
-        }
-    }
-}
-
 /// Whether the proof holds that a layout carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -103,63 +82,6 @@ pub enum Placement {
     Proven,
     /// There may be a better one.
     NotProven,
-}
-
-/// What a node does in a layout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", tag = "kind")]
-pub enum Role {
-    /// It stores partitions.
-    Storage {
-        /// Bytes that it offers.
-        capacity_bytes: u64,
-    },
-    /// It answers clients and stores nothing.
-    Gateway,
-    /// It was away when the layout was made, and stores nothing before it is back and another layout is applied.
-    Absent {
-        /// Bytes that it offers then.
-        capacity_bytes: u64,
-    },
-}
-
-impl Role {
-    pub(crate) fn of(role: assign::Role) -> Self {
-        match role {
-            assign::Role::Storage { capacity_bytes } => Role::Storage { capacity_bytes },
-            assign::Role::Gateway => Role::Gateway,
-            assign::Role::Absent { capacity_bytes } => Role::Absent { capacity_bytes },
-        }
-    }
-
-    pub(super) fn in_layout(self) -> assign::Role {
-        match self {
-            Role::Storage { capacity_bytes } => assign::Role::Storage { capacity_bytes },
-            Role::Gateway => assign::Role::Gateway,
-            Role::Absent { capacity_bytes } => assign::Role::Absent { capacity_bytes },
-        }
-    }
-}
-
-/// A node of a layout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleReport {
-    /// What configurations call it.
-    pub id: String,
-    /// Its zone.
-    pub zone: String,
-    /// What it does.
-    pub role: Role,
-    /// Words for people.
-    pub tags: Vec<String>,
-    /// Partitions that it holds.
-    pub partitions: usize,
-    /// Of its shares, so many are there.
-    pub shares_synced: usize,
-    /// Its shares of rows and of blocks.
-    pub shares: usize,
-    /// Whether requests get through to it now.
-    pub is_connected: bool,
 }
 
 /// A change to be staged.
@@ -305,17 +227,6 @@ pub struct Preview {
     pub stays: Option<String>,
     /// What could not move, no matter what is applied.
     pub stuck: Option<Stuck>,
-}
-
-/// Partitions that cannot move: a majority of those who hold them would have to be reached for that.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stuck {
-    /// How many.
-    pub partitions: u64,
-    /// Of so many.
-    pub of: u64,
-    /// Who of their replicas is not connected.
-    pub away: Vec<NodeName>,
 }
 
 /// What changes for a node.

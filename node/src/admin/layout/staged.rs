@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use trellis_spec::layout::{Layout, Member, Wanted};
 use trellis_spec::quorum::NodeId;
 
-use super::report::{Away, Change, NewRole, Role, StagedReport};
+use super::report::{Away, Change, NewRole, StagedReport};
 use super::words::{listed, short};
+use crate::admin::status::transition::Role;
 use crate::config::Redundancy;
 use crate::env::secret_file::{self, SecretFileError};
 use crate::folder::NodeName;

@@ -10,6 +10,7 @@ pub(super) mod observer;
 pub(super) mod odd;
 pub(super) mod storage;
 pub(super) mod survey;
+pub(super) mod transition;
 pub(super) mod uploads;
 pub(super) mod warnings;
 pub(super) mod workers;
@@ -18,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::settings::quota::Quota;
 use trellis_spec::layout::assign::Role;
 
-use super::layout::Transition;
 use crate::cluster::{DiskSeen, DiskState, LostObjects, Missing, Usage, WorkSeen};
 use crate::events::WebhookStatus;
 use crate::folder::NodeName;
@@ -195,7 +195,7 @@ pub struct LayoutStatus {
     pub partitions: usize,
     /// Whether everything is where the newest layout wants it.
     #[serde(default)]
-    pub transition: Transition,
+    pub transition: transition::Transition,
 }
 
 /// A node as this one sees it.

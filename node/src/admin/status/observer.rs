@@ -18,11 +18,11 @@ use super::nodes::nodes;
 use super::odd::odd;
 use super::storage::Storage;
 use super::survey::{Survey, Surveys};
+use super::transition::{Stuck, Transition, transition};
 use super::uploads::{self, UploadsStatus};
 use super::warnings::Mounted;
 use super::warnings::doubled;
 use super::{HealthState, HealthStatus, LayoutStatus, NodeDisks, NodeStatus, Status, StorageStatus, Verdict};
-use crate::admin::layout::{self, Stuck, Transition};
 use crate::cluster::{Coordinator, DiskSeen, Evidence, Known, Reason, SINCE_ANNOTATIONS, Standing, Told};
 use crate::env::Env;
 use crate::events::WebhookStatus;
@@ -250,7 +250,7 @@ impl Observer {
             uptime_seconds: self.uptime().as_secs(),
             health: health_status(self.health()),
             layout: LayoutStatus {
-                transition: layout::transition(self, &known),
+                transition: transition(self, &known),
                 ..layout_status(&known.peer.knowledge)
             },
             odd: odd(&nodes, seen.standing.clock_differs_us().is_some()),

@@ -1,6 +1,6 @@
 //! What is planned, carried out on a cluster that is a list of facts.
 
-use trellis_s3api::access::rate::Rate;
+use trellis_s3api::bucket::Rate;
 use trellis_s3api::settings::quota::Quota;
 
 use super::file::Wanted;

@@ -6,7 +6,7 @@ use std::io::{IsTerminal, stdin};
 use clap::{Args, Subcommand};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use trellis_s3api::access::rate::Rate;
+use trellis_s3api::bucket::Rate;
 
 use crate::admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
 use crate::cli::CliResult;

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::CliResult;
 use super::running::{LogOptions, Signals};
-use super::terminal::asking::CONFIG_OF_ROOT;
+use super::terminal::asking::{CONFIG_OF_ROOT, default_data};
 use super::terminal::output::{quoted, say, say_error};
 use crate::admin::{Client, HealthState, Status};
 use crate::config::{Config, parse_listen};
@@ -72,9 +72,7 @@ impl Machine {
         let data = match &self.data {
             Some(data) => std::path::absolute(data)?,
             None if is_root => DATA_OF_ROOT.into(),
-            None => super::running::dev::default_data()?
-                .with_file_name("trellis")
-                .join("data"),
+            None => default_data()?.with_file_name("trellis").join("data"),
         };
         let config = match &self.config {
             Some(config) => std::path::absolute(config)?,

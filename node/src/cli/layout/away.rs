@@ -1,8 +1,7 @@
 //! What it means for a layout that nodes are away.
 
-use super::words::counted;
 use crate::admin::layout::{LayoutReport, LayoutState, Role, RoleReport, Stuck};
-use crate::cli::status::short;
+use crate::cli::terminal::output::{counted, short};
 
 /// What holds everything up that is to move, and the ways out.
 pub(super) fn cannot_move(stuck: &Stuck) -> String {

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use crate::admin::layout::{NewRole, PreviewNode, Role, StagedReport};
 use crate::admin::{Client, Status};
-use crate::cli::status::short;
-use crate::cli::terminal::output::note;
+use crate::cli::terminal::output::{note, short};
 use crate::folder::disk_size::{excess, total_bytes};
 
 /// A node and what it is to offer.

@@ -5,12 +5,10 @@ use std::cmp::Reverse;
 use clap::Args;
 
 use super::show;
-use super::words::counted;
 use crate::admin::layout::{self, BucketLoss, Fate, ForceReport, ForcedReport};
 use crate::cli::CliResult;
-use crate::cli::status::short;
 use crate::cli::terminal::asking::Asking;
-use crate::cli::terminal::output::table;
+use crate::cli::terminal::output::{counted, short, table};
 
 /// Buckets that are named for people.
 const BUCKETS_SHOWN: usize = 20;

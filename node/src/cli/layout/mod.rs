@@ -13,9 +13,9 @@ use super::CliResult;
 use super::terminal::asking::Asking;
 use crate::admin::layout::{History as Layouts, LayoutReport};
 use force::Force;
-pub(super) use steps::stage;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
-pub(super) use words::counted;
+
+pub(super) use steps::stage;
 
 /// Which node stores what: shows it, and changes it in steps.
 ///

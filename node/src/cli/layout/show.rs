@@ -2,14 +2,14 @@
 
 use super::away::{back, cannot_move, left_out, owed, warning};
 use super::force;
-use super::words::{change, counted, keeping, role};
+use super::words::{change, keeping, role};
 use crate::admin::layout::{
     Away, Copies, History, LayoutReport, LayoutState, NewRole, NodeMoving, Placement, Preview, PreviewNode,
     PreviewZone, Role, RoleReport, Room, StagedReport, TooSmall, VersionReport,
 };
 use crate::admin::{LinkState, NoRole, NodeRole, NodeStatus};
-use crate::cli::status::{short, state};
-use crate::cli::terminal::output::{amount, bytes, moment, span, table};
+use crate::cli::status::state;
+use crate::cli::terminal::output::{amount, bytes, counted, moment, short, span, table};
 
 /// The newest layout, with what comes next.
 pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {

@@ -3,7 +3,7 @@
 use trellis_spec::layout::assign::ZoneRedundancy;
 
 use crate::admin::layout::Role;
-use crate::cli::terminal::output::bytes;
+use crate::cli::terminal::output::{bytes, counted};
 use crate::config::Redundancy;
 
 /// What a node does.
@@ -26,14 +26,6 @@ pub(super) fn keeping(replication_factor: u8, redundancy: Redundancy) -> String 
         "{}, in {zones}",
         counted(u64::from(replication_factor), "replica", "replicas")
     )
-}
-
-/// A number and what it counts.
-pub(in crate::cli) fn counted(count: u64, one: &str, more: &str) -> String {
-    match count {
-        1 => format!("1 {one}"),
-        count => format!("{count} {more}"),
-    }
 }
 
 /// How a number changes.

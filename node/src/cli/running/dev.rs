@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::{DATA_VARIABLE, named_by};
+use crate::cli::terminal::asking::{DATA_VARIABLE, default_data, named_by};
 use crate::cli::terminal::output::{quoted, say};
 use crate::config::{AdminListen, parse_admin_listen, parse_listen};
 use crate::env::Env;
@@ -136,21 +136,3 @@ Ctrl-C stops it; everything is there again at the next start.",
         endpoints = cluster.endpoints.join(" "),
     )
 }
-
-/// `trellis-dev` where programs of this user keep their data.
-pub(crate) fn default_data() -> Result<PathBuf, NoHome> {
-    let set = |name| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    // The specification of XDG_DATA_HOME says that relative paths are to be ignored.
-    let data = set("XDG_DATA_HOME").filter(|path| path.is_absolute());
-    let data = data.or_else(|| Some(set("HOME")?.join(".local/share")));
-    data.map(|data| data.join("trellis-dev")).ok_or(NoHome)
-}
-
-/// There is no default for the data folder.
-#[derive(Debug, thiserror::Error)]
-#[error("neither HOME nor XDG_DATA_HOME is set; name a data folder with --data DIR")]
-pub(crate) struct NoHome;

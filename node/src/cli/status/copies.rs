@@ -1,10 +1,9 @@
 //! Is everything where it should be, and if not, what is missing, why, until when, and what is to be done?
 
-use super::short;
 use crate::admin::status::copies::{CopiesState, CopiesStatus, LackStatus};
 use crate::admin::{LinkState, NodeRole, NodeStatus, Shared, Status};
 use crate::cli::names::Names;
-use crate::cli::terminal::output::{amount, span};
+use crate::cli::terminal::output::{amount, short, span};
 use crate::cluster::{LostObjects, Missing, Reason};
 
 /// So many characters are shown of the key of an object.

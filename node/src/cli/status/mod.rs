@@ -11,19 +11,15 @@ use std::path::Path;
 use clap::Args;
 
 use super::CliResult;
-use super::layout::counted;
 use super::names::Names;
 use super::terminal::asking::Asking;
-use super::terminal::output::{Exit, bytes, quoted, span, table};
+use super::terminal::output::{Exit, bytes, counted, quoted, short, span, table};
 use crate::admin::layout::Transition;
 use crate::admin::{
     self, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, StorageStatus,
     Verdict, elsewhere,
 };
 use crate::storage::{FolderState, Taking};
-
-/// Enough of an id to tell nodes apart.
-const ID_DIGITS: usize = 16;
 
 /// Shows how a node is, whether every copy is where it should be, which other nodes it is connected to, and how full the
 /// disks of all nodes are.
@@ -303,10 +299,6 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
 /// What it means that a node has no role, and what to do next.
 fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
     Some(node.no_role?.advice(short(&node.id), options))
-}
-
-pub(super) fn short(id: &str) -> &str {
-    id.get(..ID_DIGITS).unwrap_or(id)
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use serde::Serialize;
 use super::output::{print, quoted};
 use crate::admin::{Client, ClientError};
 use crate::cli::CliResult;
-use crate::cli::running::dev::default_data;
 use crate::config::Config;
 
 /// What names the data folder when no option does.
@@ -127,3 +126,21 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let number: u32 = number.parse().map_err(|_| wrong())?;
     Ok(u64::from(number) * unit_seconds)
 }
+
+/// `trellis-dev` where programs of this user keep their data.
+pub(crate) fn default_data() -> Result<PathBuf, NoHome> {
+    let set = |name| {
+        std::env::var_os(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
+    // The specification of XDG_DATA_HOME says that relative paths are to be ignored.
+    let data = set("XDG_DATA_HOME").filter(|path| path.is_absolute());
+    let data = data.or_else(|| Some(set("HOME")?.join(".local/share")));
+    data.map(|data| data.join("trellis-dev")).ok_or(NoHome)
+}
+
+/// There is no default for the data folder.
+#[derive(Debug, thiserror::Error)]
+#[error("neither HOME nor XDG_DATA_HOME is set; name a data folder with --data DIR")]
+pub(crate) struct NoHome;

@@ -124,6 +124,21 @@ pub(crate) fn span(seconds: u64) -> String {
     }
 }
 
+/// Enough of an id to tell nodes apart.
+const ID_DIGITS: usize = 16;
+
+pub(crate) fn short(id: &str) -> &str {
+    id.get(..ID_DIGITS).unwrap_or(id)
+}
+
+/// A number and what it counts.
+pub(crate) fn counted(count: u64, one: &str, more: &str) -> String {
+    match count {
+        1 => format!("1 {one}"),
+        count => format!("{count} {more}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,13 +3,13 @@
 //!
 //! All of them are asked at once, so that what is written meanwhile shows as a difference as seldom as may be. They tell the
 //! roots of their trees; only where these say too little, leaves are asked for. What follows from it is decided by
-//! [`trellis_spec::comparison`], and for syncs by [`Sources::compare`].
+//! [`trellis_spec::digest::comparison`], and for syncs by [`Sources::compare`].
 
 use std::time::Duration;
 
-use trellis_spec::comparison::{Comparison, Roots, Summary, Summed};
+use trellis_spec::digest::comparison::{Comparison, Roots, Summary, Summed};
+use trellis_spec::digest::leaves::{Digest, LeafSet, Tree};
 use trellis_spec::layout::{Compared, Sources};
-use trellis_spec::leaves::{Digest, LeafSet, Tree};
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;

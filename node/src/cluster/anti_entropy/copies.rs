@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
-use trellis_spec::leaves::LeafSet;
 use trellis_spec::row::BlockReference;
 
 use crate::cluster::health::amount::{Amount, Count};

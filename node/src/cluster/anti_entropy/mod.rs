@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
+use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::{Extent, LeafSet};
 use trellis_spec::quorum::NodeId;
 
 use super::coordinator::Coordinator;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::quorum::NodeId;

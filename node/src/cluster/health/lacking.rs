@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use trellis_spec::block::Names;
+use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, BucketState, Placement, Row};
 

@@ -7,5 +7,5 @@ pub(super) mod format;
 pub(super) mod lacking;
 pub(super) mod lost;
 pub(super) mod misses;
+pub(super) mod reason;
 pub(super) mod redundancy;
-pub(super) mod why;

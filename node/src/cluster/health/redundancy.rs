@@ -15,8 +15,7 @@ use trellis_spec::quorum::NodeId;
 
 use super::amount::Amount;
 use super::condition::{Inquiry, Told};
-use super::why::why_not;
-use super::why::{Heard, Reason};
+use super::reason::{Heard, Reason, why_not};
 use crate::cluster::anti_entropy::evidence::Evidence;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::layouts::Known;

@@ -23,22 +23,22 @@ pub struct Overruled {
 
 /// Why a node must not serve, for all that layouts tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Out {
+pub enum Fenced {
     /// It was declared lost, in this layout.
     Lost(LayoutVersion, Epoch),
     /// It follows layouts of a lower epoch than others, or of the same epoch and a lower hash.
     Overruled(Overruled),
 }
 
-impl fmt::Display for Out {
+impl fmt::Display for Fenced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Out::Lost(version, epoch) => write!(
+            Fenced::Lost(version, epoch) => write!(
                 f,
                 "this node was declared lost when layout {} was forced (epoch {})",
                 version.0, epoch.0
             )?,
-            Out::Overruled(Overruled { version, ours, theirs }) => write!(
+            Fenced::Overruled(Overruled { version, ours, theirs }) => write!(
                 f,
                 "layout {} was forced elsewhere with epoch {}, and this node follows another layout {0}, of {}epoch {}",
                 version.0,
@@ -53,7 +53,7 @@ impl fmt::Display for Out {
 
 impl Known {
     /// Why this node must not serve, if so.
-    pub fn out(&self) -> Option<Out> {
+    pub fn out(&self) -> Option<Fenced> {
         let is_lost = |layout: &&Layout| {
             let forced = layout.forced.as_ref();
             forced.is_some_and(|forced| forced.lost.contains(&self.peer.me))
@@ -61,11 +61,11 @@ impl Known {
         if !self.peer.knowledge.lost().contains(&self.peer.me) {
             // It may have heard of a newer force on its own side since.
             let overruled = self.overruled.filter(|overruled| overruled.theirs > self.decree);
-            return overruled.map(Out::Overruled);
+            return overruled.map(Fenced::Overruled);
         }
         let layout = self.peer.knowledge.newest_first().find(is_lost)?;
         let epoch = layout.forced.as_ref().map(|forced| forced.epoch).unwrap_or_default();
-        Some(Out::Lost(layout.version, epoch))
+        Some(Fenced::Lost(layout.version, epoch))
     }
 
     /// Is this the key of a node that was declared lost, and of no member now?

@@ -17,11 +17,11 @@ use crate::link::PeerId;
 pub(crate) struct Refusal {
     /// How far each peer remembers a log of this node that is not this one.
     remembered: BTreeMap<PeerId, u64>,
-    why: Option<Why>,
+    why: Option<Reason>,
 }
 
 #[derive(Debug)]
-struct Why {
+struct Reason {
     text: Arc<str>,
     is_copied: bool,
 }
@@ -35,7 +35,7 @@ impl Refusal {
         );
         Refusal {
             remembered: BTreeMap::new(),
-            why: Some(Why {
+            why: Some(Reason {
                 text: text.into(),
                 is_copied: true,
             }),
@@ -69,7 +69,7 @@ impl Refusal {
             false => outdated(peer, missing, opened_at),
         };
         let text: Arc<str> = text.into();
-        self.why = Some(Why {
+        self.why = Some(Reason {
             text: text.clone(),
             is_copied,
         });

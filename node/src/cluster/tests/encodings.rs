@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proptest::collection::vec as vectors;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
-use trellis_s3api::object::multipart::Completion;
+use trellis_s3api::store::multipart::Completion;
 use trellis_spec::block::Mark;
 use trellis_spec::layout::{
     Announcement, Knowledge, Layout, LayoutVersion, Member, Partition, View, Wanted, initial, successor,

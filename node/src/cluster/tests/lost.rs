@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
-use trellis_s3api::object::annotations::AnnotationDirective;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Completion, NamedPart};
+use trellis_s3api::store::annotations::AnnotationDirective;
+use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
 

@@ -14,7 +14,7 @@ use super::gossip::{Question, Response};
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::retry::Tries;
 use crate::cluster::coordinator::watched::{self, WatchedElection};
-use crate::cluster::layouts::epochs::Out;
+use crate::cluster::layouts::epochs::Fenced;
 use crate::cluster::layouts::{Known, LayoutsError};
 use crate::env::Boxed;
 use crate::env::seeded::NodeRules;
@@ -47,7 +47,7 @@ pub enum ElectError {
     Unknown,
     /// This node must not decide anything. Nothing was asked of anybody.
     #[error("{0}")]
-    Out(Out),
+    Fenced(Fenced),
     /// The force would cost more than it was said to cost. Nothing was changed.
     #[error("what is known of layouts has changed meanwhile")]
     Changed,
@@ -69,7 +69,7 @@ impl Coordinator {
             .await;
         let known = self.layouts().now();
         if let Some(out) = known.out() {
-            return Err(ElectError::Out(out));
+            return Err(ElectError::Fenced(out));
         }
         let knowledge = &known.peer.knowledge;
         fit::<NodeRules>(knowledge, &next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;
@@ -106,7 +106,7 @@ impl Coordinator {
     fn known_to_force(&self, next: &Layout, forced: &Forced) -> Result<Arc<Known>, ElectError> {
         let known = self.layouts().now();
         if let Some(out) = known.out() {
-            return Err(ElectError::Out(out));
+            return Err(ElectError::Fenced(out));
         }
         let knowledge = &known.peer.knowledge;
         fit::<NodeRules>(knowledge, next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;

@@ -3,15 +3,16 @@
 mod row;
 
 use blake2::Blake2bMac;
-use blake2::digest::{KeyInit, Mac, consts::U32};
+use blake2::digest::consts::U32;
+use blake2::digest::{KeyInit, Mac};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use trellis_s3api::access::rate::Rate;
-use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
+use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Rate, Secret};
 use trellis_s3api::encryption::SecretKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::register::{Accepted, Content, Fetch};
-use trellis_spec::row::{self as rows, Address, Blob, Guard, Row, Swap};
+use trellis_spec::row as rows;
+use trellis_spec::row::{Address, Blob, Guard, Row, Swap};
 
 use super::cache::Remembered;
 use super::{ClusterStore, read_failed, write_failed};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_s3api::access::rate::Rate;
+use trellis_s3api::bucket::Rate;
 use trellis_spec::row::{AccessKey, Base, Blob, Extended, Row};
 
 /// Milliseconds since the Unix epoch, as eight bytes, little endian (`docs/formats.md`).

@@ -7,15 +7,15 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::annotations::{
-    ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
-    copied, seal,
-};
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::events::Happened;
 use trellis_s3api::settings::quota::Held;
 use trellis_s3api::store::CopyObject;
+use trellis_s3api::store::annotations::{
+    ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
+    copied, seal,
+};
 use trellis_s3api::store::scan::Page;
 use trellis_spec::listing::Counted;
 use trellis_spec::register::{Content, Fetch, OpId};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_s3api::body::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectPart, Timestamp};
 use trellis_spec::row::Object;
 

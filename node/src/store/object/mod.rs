@@ -4,6 +4,7 @@ pub(crate) mod annotations;
 pub(crate) mod attributes;
 pub(crate) mod beside;
 pub(crate) mod copy;
+pub(super) mod encrypted;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,12 +23,12 @@ use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row};
 
 use super::blocks_out::{load_page, read_body};
 use super::commit::{BehindGate, Commit, Committed, object_target};
-use super::encrypted::object_row;
 use super::ingest::{Ingested, Owner};
 use super::{ClusterStore, read_failed};
 use crate::cluster::Coordinator;
 use annotations::annotations_of;
 use attributes::checksums;
+use encrypted::object_row;
 
 /// To send so much takes a client longer than a look at the row.
 const WORTH_A_LOOK_BYTES: u64 = 4 << 20;

@@ -1,11 +1,11 @@
 //! Annotations take room while their object is there, and no longer.
 
 use trellis_s3api::body::Body;
-use trellis_s3api::error::StoreError;
+use trellis_s3api::error::{Exceeded, StoreError};
 use trellis_s3api::object::Metadata;
-use trellis_s3api::object::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::settings::quota::{Exceeded, Quota};
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
 use trellis_s3api::store::{CopyObject, ObjectStore};
 
 use super::collection::{Cluster, LONG, bytes, key, names};

@@ -10,7 +10,7 @@ use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};

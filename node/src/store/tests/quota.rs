@@ -4,11 +4,11 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
-use trellis_s3api::error::StoreError;
+use trellis_s3api::error::{Exceeded, StoreError};
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::settings::quota::{Exceeded, Quota};
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 
 use super::three;

@@ -13,7 +13,7 @@ use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
-use trellis_s3api::object::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
+use trellis_s3api::store::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::row::{Body as Stored, Completion, Object, PageRef, UploadState};

@@ -9,7 +9,7 @@ use trellis_spec::row::{Address, Annotation, BlockName, Body, BucketId, Inline, 
 
 use super::three;
 use crate::cluster::Limits;
-use crate::store::encrypted::object_row;
+use crate::store::object::encrypted::object_row;
 use crate::store::{ClusterStore, SecretError};
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::Simulation;

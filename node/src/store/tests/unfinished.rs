@@ -9,7 +9,7 @@ use futures_util::stream;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{ObjectStore, PartTarget};
 

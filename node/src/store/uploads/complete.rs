@@ -14,11 +14,10 @@ use std::sync::Arc;
 use futures_util::future::{try_join, try_join_all};
 use tokio::sync::oneshot;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::encryption::admit_completion;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::multipart::{Assembly, Completion as Asked, PartInfo, assemble};
 use trellis_s3api::object::{Etag, ObjectInfo, ObjectKey};
+use trellis_s3api::store::multipart::{Assembly, Completion as Asked, PartInfo, admit_completion, assemble};
 use trellis_s3api::store::scan::UploadId;
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{
@@ -31,8 +30,8 @@ use super::{Outlived, StoredPart, StoredUpload, newest, upload_info, upload_targ
 use crate::cluster::{ClusterError, Swapped, Target, encode};
 use crate::store::buckets::quota::Admitted;
 use crate::store::commit::{BehindGate, Commit, Committed, object_target};
-use crate::store::encrypted::object_row;
 use crate::store::ids::upload_id;
+use crate::store::object::encrypted::object_row;
 use crate::store::object::{attributes, parts_in};
 use crate::store::{ClusterStore, read_failed, write_failed};
 

@@ -9,10 +9,9 @@ use futures_util::future::try_join;
 use trellis_s3api::access::owner_of;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
-use trellis_s3api::encryption;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::multipart::{PartInfo, admit_part};
 use trellis_s3api::object::{Etag, ObjectKey, Timestamp};
+use trellis_s3api::store::multipart::{PartInfo, admit_part, encrypt_part};
 use trellis_s3api::store::scan::{UploadId, UploadInfo};
 use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
 use trellis_spec::block::Finding;
@@ -25,10 +24,10 @@ use trellis_spec::row::{
 use trellis_spec::stamp::Stamp;
 
 use super::commit::{BehindGate, SHARDS, bucket_id, object_target};
-use super::encrypted::upload_row;
 use super::ids::{upload_id, upload_text};
 use super::ingest::{Ingested, Owner};
 use super::object::attributes;
+use super::object::encrypted::upload_row;
 use super::{ClusterStore, read_failed, write_failed};
 use crate::cluster::{ClusterError, Span, Swapped, Target};
 use crate::env::Boxed;
@@ -175,7 +174,7 @@ impl ClusterStore {
         admit_part(&upload_info(&part.key, &upload), &mut body)?;
         let (op, version) = (self.fresh_op(), self.fresh_version());
         let metadata = attributes::to_metadata(&upload.row.headers);
-        encryption::admit_part(self, &metadata, version.0, &mut body).await?;
+        encrypt_part(self, &metadata, version.0, &mut body).await?;
         let owner = Owner {
             row: Address::part(upload.id, part.number, op),
             version,

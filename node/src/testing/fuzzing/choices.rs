@@ -1,6 +1,6 @@
 //! Values of any type that can be read, made of bytes that nobody chose.
 //!
-//! Whoever derives `Deserialize` tells its reader what it is made of: fields, variants, lists of something. This reader has
+//! A type that derives `Deserialize` tells its reader what it is made of: fields, variants, lists of something. This reader has
 //! nothing to read, and makes up whatever it is asked for. So every variant of every enum is made, a new one from its first
 //! day on, and nobody keeps a list of them. A choice takes a byte. When there are none left, the first is chosen of
 //! everything: zero, nothing, the first variant; so fewer bytes make a smaller value, as a search for the smallest

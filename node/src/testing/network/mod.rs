@@ -171,7 +171,7 @@ impl SimulatedNetwork {
         self.state(|state| state.faults)
     }
 
-    /// Whoever answers for `id` now.
+    /// The node that answers for `id` now.
     fn attached(&self, id: PeerId) -> Option<Attached> {
         self.state(|state| state.nodes.get(&id).cloned())
             .filter(|attached| attached.node.is_up())

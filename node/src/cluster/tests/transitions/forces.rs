@@ -12,7 +12,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::{client, read};
 use crate::cluster::tests::{INLINE_MAX_BYTES, Simulation, Sites};
-use crate::cluster::{ElectError, Elected, Out, Overruled, Worker};
+use crate::cluster::{ElectError, Elected, Fenced, Overruled, Worker};
 use crate::link::PeerId;
 use crate::storage::BlockName;
 
@@ -50,7 +50,7 @@ impl Sites {
         self.sites[at].coordinator.force(&next).await
     }
 
-    fn out(&self, at: usize) -> Option<Out> {
+    fn out(&self, at: usize) -> Option<Fenced> {
         self.sites[at].coordinator.layouts().now().out()
     }
 
@@ -108,7 +108,7 @@ fn one_of_three_goes_on_alone_with_what_it_has() {
         // One of the lost comes back.
         sites.restart_as_it_was(1);
         simulation.sleep(A_WHILE).await;
-        assert_eq!(sites.out(1), Some(Out::Lost(LayoutVersion(2), Epoch(1))));
+        assert_eq!(sites.out(1), Some(Fenced::Lost(LayoutVersion(2), Epoch(1))));
         assert!(sites.get(1, "object").await.is_err());
         assert!(sites.put(1, "object", &new).await.is_err());
         assert_eq!(sites.out(0), None);
@@ -380,7 +380,7 @@ fn who_is_forced_out_by_mistake_gives_way_to_the_higher_epoch() {
         sites.world.network.heal();
         simulation.sleep(A_WHILE).await;
         for at in 1..4 {
-            let Some(Out::Overruled(overruled)) = sites.out(at) else {
+            let Some(Fenced::Overruled(overruled)) = sites.out(at) else {
                 panic!("{at} goes on");
             };
             let Overruled { version, ours, theirs } = overruled;

@@ -22,8 +22,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::layout::{Announcement, Compared, GatedRow, Health, LayoutVersion, Partition, Sources};
-use trellis_spec::leaves::{Extent, LeafSet};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::BucketId;
 

@@ -4,15 +4,15 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 
-use super::api::{Refused, decoded, read, refused, to_json};
-use super::buckets;
 use super::me::Me;
-use super::status::NewRight;
-use super::status::observer::Observer;
+use super::{buckets, decoded, read, to_json};
+use crate::admin::refusal::{Refused, refused};
+use crate::admin::status::NewRight;
+use crate::admin::status::observer::Observer;
 use crate::store::{KeySummary, RightChange};
 
 /// Answers the holder of the access key `me`.
-pub(super) async fn route(
+pub(in crate::admin) async fn route(
     observer: &Observer,
     me: KeySummary,
     method: &Method,

@@ -6,10 +6,10 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_spec::layout::{Knowledge, Layout};
 
-use super::api::{Refused, refused};
-use super::layout::{StagedError, find, short};
-use super::status::no_role::NoRole;
-use super::status::observer::Observer;
+use crate::admin::layout::{StagedError, find, short};
+use crate::admin::refusal::{Refused, refused};
+use crate::admin::status::no_role::NoRole;
+use crate::admin::status::observer::Observer;
 use crate::cluster::in_use;
 use crate::folder::NodeName;
 

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
-use trellis_s3api::access::{is_public, keys_in_policy};
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
+use trellis_s3api::settings::access::{is_public, keys_in_policy};
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings};
 use trellis_s3api::store::{ObjectStore, Origin};
 
-use super::api::{Refused, check_key_name, refused, to_json};
-use super::status::observer::Observer;
-use super::status::{BucketSummary, KeySecret, NewAlias, NewBucket, NewBucketKey, NewRight, RightSummary};
+use super::{check_key_name, to_json};
+use crate::admin::refusal::{Refused, refused};
+use crate::admin::status::observer::Observer;
+use crate::admin::status::{BucketSummary, KeySecret, NewAlias, NewBucket, NewBucketKey, NewRight, RightSummary};
 use crate::store::{KeyError, KeyRights, KeySummary, RightChange, RightsError};
 
 /// Tells of those buckets that are wanted.
@@ -293,7 +294,7 @@ impl From<RightsError> for Refused {
 
 #[cfg(test)]
 mod tests {
-    use trellis_s3api::access::rate::Rate;
+    use trellis_s3api::bucket::Rate;
 
     use super::*;
 

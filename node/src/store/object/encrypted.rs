@@ -8,12 +8,12 @@ use trellis_s3api::object::Metadata;
 use trellis_spec::register::Content;
 use trellis_spec::row::{Base, Extended, Object, Row, Upload};
 
-use super::ClusterStore;
 use crate::cluster::SINCE_ENTRIES;
+use crate::store::ClusterStore;
 
 impl ClusterStore {
     /// Refuses to encrypt while some node could not read it.
-    pub(super) async fn admit_encrypted(&self, metadata: &Metadata) -> Result<(), StoreError> {
+    pub(in crate::store) async fn admit_encrypted(&self, metadata: &Metadata) -> Result<(), StoreError> {
         match is_encrypted(&metadata.beside) {
             true => self.all_read(SINCE_ENTRIES).await,
             false => Ok(()),
@@ -21,7 +21,7 @@ impl ClusterStore {
     }
 
     /// Refuses to write a row whose object could not be read, for its encryption key was deleted since its body began.
-    pub(super) async fn admit_row(&self, content: &Content<Row>) -> Result<(), StoreError> {
+    pub(in crate::store) async fn admit_row(&self, content: &Content<Row>) -> Result<(), StoreError> {
         let row = content.live();
         let annotation = row.and_then(Row::annotation).map(|annotation| &annotation.text);
         let Some(object) = row.and_then(Row::object).or(annotation) else {
@@ -40,7 +40,7 @@ impl ClusterStore {
 }
 
 /// The row of an object.
-pub(super) fn object_row(object: Object) -> Row {
+pub(in crate::store) fn object_row(object: Object) -> Row {
     match is_encrypted(&object.headers) {
         true => extended(Base::Object(object)),
         false => Row::Object(object),
@@ -48,7 +48,7 @@ pub(super) fn object_row(object: Object) -> Row {
 }
 
 /// The row of an upload.
-pub(super) fn upload_row(upload: Upload) -> Row {
+pub(in crate::store) fn upload_row(upload: Upload) -> Row {
     match is_encrypted(&upload.headers) {
         true => extended(Base::Upload(upload)),
         false => Row::Upload(upload),

@@ -1,8 +1,8 @@
 //! The description of the admin API that programs read.
 
 /// `GET /v1/openapi.json`, for everybody: it says nothing of the cluster.
-pub(super) const PATH: &str = "/v1/openapi.json";
-pub(super) const DOCUMENT: &str = include_str!("../../../deploy/openapi.json");
+pub(in crate::admin) const PATH: &str = "/v1/openapi.json";
+pub(in crate::admin) const DOCUMENT: &str = include_str!("../../../../deploy/openapi.json");
 
 #[cfg(test)]
 mod tests {
@@ -12,7 +12,7 @@ mod tests {
     use serde::Serialize;
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
-    use trellis_s3api::access::rate::Rate;
+    use trellis_s3api::bucket::Rate;
 
     use super::*;
     use crate::admin::{
@@ -29,7 +29,7 @@ mod tests {
 
     /// What stands between the first quotes of each part, or `{}` for a part that the router gives a name.
     fn routed() -> BTreeSet<(String, String)> {
-        let router = include_str!("api.rs");
+        let router = include_str!("mod.rs");
         let arms = router.split("(Method::").skip(1).filter_map(|arm| {
             let (method, rest) = arm.split_once(", [")?;
             let parts = rest.split_once(']')?.0.split(", ");

@@ -5,9 +5,10 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
 
-use super::api::{Refused, check_key_name, refused, to_json};
-use super::status::NewKeyName;
-use super::status::observer::Observer;
+use super::{check_key_name, to_json};
+use crate::admin::refusal::{Refused, refused};
+use crate::admin::status::NewKeyName;
+use crate::admin::status::observer::Observer;
 use crate::store::{Imported, NewKey};
 
 /// What other stores give out: MinIO from 3 and 8 characters on, AWS 20 and 40, Garage 26 and 64.

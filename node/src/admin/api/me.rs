@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, Caller, access};
 use trellis_s3api::error::StoreError;
 
-use super::status::observer::Observer;
 use super::tokens::{Scope, TokenSummary};
+use crate::admin::status::observer::Observer;
 use crate::store::KeySummary;
 
 /// Who asks, and what they may do.
@@ -49,7 +49,7 @@ pub struct MyBucket {
 
 impl Me {
     /// Who uses the socket in the data folder.
-    pub(super) fn of_the_socket() -> Me {
+    pub(in crate::admin) fn of_the_socket() -> Me {
         Me {
             operator: true,
             ..Me::default()
@@ -57,7 +57,7 @@ impl Me {
     }
 
     /// The holder of a token.
-    pub(super) fn of_token(observer: &Observer, token: TokenSummary) -> Me {
+    pub(in crate::admin) fn of_token(observer: &Observer, token: TokenSummary) -> Me {
         Me {
             s3: observer.s3().to_owned(),
             name: token.name,
@@ -70,7 +70,7 @@ impl Me {
     }
 
     /// The holder of an access key.
-    pub(super) async fn of_key(observer: &Observer, key: KeySummary) -> Result<Me, StoreError> {
+    pub(in crate::admin) async fn of_key(observer: &Observer, key: KeySummary) -> Result<Me, StoreError> {
         let id = AccessKey(key.id);
         let buckets = observer.store().buckets_of(&id).await?;
         let caller = Caller::Key(id.clone());

@@ -131,7 +131,7 @@ mod tests {
     fn every_file_of_the_folder_is_in_the_program() {
         let mut found = BTreeSet::new();
         names(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/admin/console/files"),
             "",
             &mut found,
         );

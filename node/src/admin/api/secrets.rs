@@ -4,8 +4,9 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Observer;
-use super::api::{Refused, refused, to_json};
+use super::to_json;
+use crate::admin::Observer;
+use crate::admin::refusal::{Refused, refused};
 use crate::store::SecretError;
 
 /// An encryption key to be made.

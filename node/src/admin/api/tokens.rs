@@ -8,8 +8,9 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
 
-use super::api::{Refused, refused, to_json};
-use super::status::observer::Observer;
+use super::to_json;
+use crate::admin::refusal::{Refused, refused};
+use crate::admin::status::observer::Observer;
 
 /// The kind of their entries in the cluster.
 const KIND: &str = "token";
@@ -80,7 +81,7 @@ struct Kept {
 
 impl Scope {
     /// Whether it covers a request.
-    pub(super) fn covers(self, method: &Method, path: &str) -> bool {
+    pub(in crate::admin) fn covers(self, method: &Method, path: &str) -> bool {
         match self {
             Scope::All => true,
             Scope::Read => *method == Method::GET,
@@ -105,7 +106,7 @@ impl Kept {
 }
 
 /// All tokens, also those that have ended.
-pub(super) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
+pub(in crate::admin) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
     let entries = observer.store().entries(KIND).await?;
     let tokens = entries
         .into_iter()
@@ -114,7 +115,7 @@ pub(super) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
 }
 
 /// Makes a token; the place of one that has ended can be taken.
-pub(super) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, Refused> {
+pub(in crate::admin) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, Refused> {
     let NewToken { name, scope, valid_s } = new;
     if !is_name(&name) {
         let rules = format!("the name of a token has 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
@@ -161,7 +162,7 @@ pub(super) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, 
 }
 
 /// Deletes a token: it is refused from then on, by all nodes.
-pub(super) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
+pub(in crate::admin) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
     let store = observer.store();
     let none = || {
         refused(
@@ -178,7 +179,7 @@ pub(super) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Ref
 }
 
 /// The token that a request carries, if it is one of ours and has not ended.
-pub(super) async fn find(observer: &Observer, token: &str) -> Result<Option<TokenSummary>, StoreError> {
+pub(in crate::admin) async fn find(observer: &Observer, token: &str) -> Result<Option<TokenSummary>, StoreError> {
     let parts: Vec<&str> = token.split('.').collect();
     let [PREFIX, name, secret] = parts[..] else {
         return Ok(None);

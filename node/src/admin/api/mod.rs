@@ -1,5 +1,14 @@
 //! The admin API's routes: what operators ask, answered by the object store and the [`Observer`].
 
+pub(super) mod buckets;
+pub(super) mod forget;
+pub(super) mod import;
+pub(super) mod me;
+pub(super) mod openapi;
+pub(super) mod owners;
+pub(super) mod secrets;
+pub(super) mod tokens;
+
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -13,43 +22,32 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use trellis_s3api::error::StoreError;
 use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_spec::layout::Layout;
 
-use super::forget::forget;
-use super::import::import;
-use super::me::Me;
+use super::layout;
+use super::refusal::{Refused, refused};
 use super::socket::{self, SOCKET_FILE, SocketError};
 use super::status::observer::Observer;
 use super::status::workers::workers;
 use super::status::{KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, Printed};
-use super::{buckets, layout, openapi, secrets, tokens};
 use crate::cluster::Coordinator;
 use crate::env::Env;
 use crate::membership::Hint;
-use crate::store::{KeyError, KeyRights};
+use crate::store::KeyRights;
+use forget::forget;
+use import::import;
+use me::Me;
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// Who asks, of which there are several kinds.
 pub(super) const ME: &str = "/v1/me";
 /// Objects that are told of which some block is lost.
 const LOST_OBJECTS_MAX: usize = 100_000;
-
-/// A request that was not carried out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{message}")]
-pub struct Refused {
-    /// The HTTP status: 4xx is the caller's turn, 503 may go better later, 500 is a bug.
-    #[serde(skip)]
-    pub status: u16,
-    /// Why, for people.
-    pub message: String,
-}
 
 /// The admin API of a node; it ends when this is dropped.
 pub struct AdminServer {
@@ -325,86 +323,4 @@ pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
 pub(super) fn to_json(value: &impl Serialize) -> Bytes {
     let json = serde_json::to_vec(value);
     json.expect("what the admin API says has only texts as keys").into()
-}
-
-pub(super) fn refused(status: StatusCode, message: String) -> Refused {
-    let status = status.as_u16();
-    Refused { status, message }
-}
-
-impl From<KeyError> for Refused {
-    fn from(error: KeyError) -> Self {
-        match error {
-            KeyError::NoSuchKey(_) => refused(StatusCode::NOT_FOUND, format!("{error}; `trellis key list` shows all")),
-            KeyError::OwnsBuckets(_) | KeyError::RenewedMeanwhile(_) => {
-                refused(StatusCode::CONFLICT, error.to_string())
-            }
-            KeyError::RenewalUnknown { .. } | KeyError::CreationUnknown { .. } => {
-                refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-            }
-            KeyError::Store(error) => error.into(),
-        }
-    }
-}
-
-impl From<StoreError> for Refused {
-    fn from(error: StoreError) -> Self {
-        refused(status_of(&error), format!("{error}{}", next_step(&error)))
-    }
-}
-
-/// What an operator does then. S3 clients are told the error alone.
-fn next_step(error: &StoreError) -> &'static str {
-    match error {
-        StoreError::NoSuchBucket => "; `trellis bucket list` shows all",
-        StoreError::BucketAlreadyOwnedByYou => ", as it was: there is nothing left to do",
-        StoreError::BucketAlreadyExists => "; choose another, or see whose it is: `trellis bucket list`",
-        StoreError::BucketNotEmpty => "; delete its objects first, with an S3 client",
-        StoreError::ConditionalConflict | StoreError::OutcomeUnknown => {
-            "; look whether it is as you want it, and try again if not"
-        }
-        StoreError::SlowDown => "; try again in a moment",
-        StoreError::Unavailable(_) => "; `trellis status` says which nodes are missing. Try again when they are back",
-        StoreError::StorageFull => "; `trellis status` says which disks are full",
-        StoreError::QuotaExceeded(_) => "; `trellis bucket quota` changes it",
-        StoreError::Internal(_) => "; the log of the node says more",
-        StoreError::NoSuchKey
-        | StoreError::NoSuchUpload
-        | StoreError::NoSuchAnnotation
-        | StoreError::TooManyAnnotations
-        | StoreError::InvalidPart { .. }
-        | StoreError::InvalidPartOrder
-        | StoreError::EntityTooSmall { .. }
-        | StoreError::EntityTooLarge
-        | StoreError::InvalidRequest(_)
-        | StoreError::BadDigest
-        | StoreError::PreconditionFailed
-        | StoreError::Body(_) => "",
-    }
-}
-
-fn status_of(error: &StoreError) -> StatusCode {
-    match error {
-        StoreError::NoSuchBucket | StoreError::NoSuchKey | StoreError::NoSuchUpload | StoreError::NoSuchAnnotation => {
-            StatusCode::NOT_FOUND
-        }
-        StoreError::BucketAlreadyOwnedByYou
-        | StoreError::BucketAlreadyExists
-        | StoreError::BucketNotEmpty
-        | StoreError::PreconditionFailed
-        | StoreError::QuotaExceeded(_)
-        | StoreError::ConditionalConflict => StatusCode::CONFLICT,
-        StoreError::OutcomeUnknown | StoreError::SlowDown | StoreError::Unavailable(_) | StoreError::StorageFull => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
-        StoreError::InvalidPart { .. }
-        | StoreError::InvalidPartOrder
-        | StoreError::EntityTooSmall { .. }
-        | StoreError::EntityTooLarge
-        | StoreError::InvalidRequest(_)
-        | StoreError::TooManyAnnotations
-        | StoreError::BadDigest
-        | StoreError::Body(_) => StatusCode::BAD_REQUEST,
-        StoreError::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
-    }
 }

@@ -1,0 +1,100 @@
+//! Why a request is refused, and with which status.
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_s3api::error::StoreError;
+
+use crate::store::KeyError;
+
+/// A request that was not carried out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Refused {
+    /// The HTTP status: 4xx is the caller's turn, 503 may go better later, 500 is a bug.
+    #[serde(skip)]
+    pub status: u16,
+    /// Why, for people.
+    pub message: String,
+}
+
+pub(super) fn refused(status: StatusCode, message: String) -> Refused {
+    let status = status.as_u16();
+    Refused { status, message }
+}
+
+impl From<KeyError> for Refused {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::NoSuchKey(_) => refused(StatusCode::NOT_FOUND, format!("{error}; `trellis key list` shows all")),
+            KeyError::OwnsBuckets(_) | KeyError::RenewedMeanwhile(_) => {
+                refused(StatusCode::CONFLICT, error.to_string())
+            }
+            KeyError::RenewalUnknown { .. } | KeyError::CreationUnknown { .. } => {
+                refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            }
+            KeyError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<StoreError> for Refused {
+    fn from(error: StoreError) -> Self {
+        refused(status_of(&error), format!("{error}{}", next_step(&error)))
+    }
+}
+
+/// What an operator does then. S3 clients are told the error alone.
+fn next_step(error: &StoreError) -> &'static str {
+    match error {
+        StoreError::NoSuchBucket => "; `trellis bucket list` shows all",
+        StoreError::BucketAlreadyOwnedByYou => ", as it was: there is nothing left to do",
+        StoreError::BucketAlreadyExists => "; choose another, or see whose it is: `trellis bucket list`",
+        StoreError::BucketNotEmpty => "; delete its objects first, with an S3 client",
+        StoreError::ConditionalConflict | StoreError::OutcomeUnknown => {
+            "; look whether it is as you want it, and try again if not"
+        }
+        StoreError::SlowDown => "; try again in a moment",
+        StoreError::Unavailable(_) => "; `trellis status` says which nodes are missing. Try again when they are back",
+        StoreError::StorageFull => "; `trellis status` says which disks are full",
+        StoreError::QuotaExceeded(_) => "; `trellis bucket quota` changes it",
+        StoreError::Internal(_) => "; the log of the node says more",
+        StoreError::NoSuchKey
+        | StoreError::NoSuchUpload
+        | StoreError::NoSuchAnnotation
+        | StoreError::TooManyAnnotations
+        | StoreError::InvalidPart { .. }
+        | StoreError::InvalidPartOrder
+        | StoreError::EntityTooSmall { .. }
+        | StoreError::EntityTooLarge
+        | StoreError::InvalidRequest(_)
+        | StoreError::BadDigest
+        | StoreError::PreconditionFailed
+        | StoreError::Body(_) => "",
+    }
+}
+
+fn status_of(error: &StoreError) -> StatusCode {
+    match error {
+        StoreError::NoSuchBucket | StoreError::NoSuchKey | StoreError::NoSuchUpload | StoreError::NoSuchAnnotation => {
+            StatusCode::NOT_FOUND
+        }
+        StoreError::BucketAlreadyOwnedByYou
+        | StoreError::BucketAlreadyExists
+        | StoreError::BucketNotEmpty
+        | StoreError::PreconditionFailed
+        | StoreError::QuotaExceeded(_)
+        | StoreError::ConditionalConflict => StatusCode::CONFLICT,
+        StoreError::OutcomeUnknown | StoreError::SlowDown | StoreError::Unavailable(_) | StoreError::StorageFull => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+        StoreError::InvalidPart { .. }
+        | StoreError::InvalidPartOrder
+        | StoreError::EntityTooSmall { .. }
+        | StoreError::EntityTooLarge
+        | StoreError::InvalidRequest(_)
+        | StoreError::TooManyAnnotations
+        | StoreError::BadDigest
+        | StoreError::Body(_) => StatusCode::BAD_REQUEST,
+        StoreError::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

@@ -1,0 +1,224 @@
+//! When a layout is done: one answer for all who ask.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use trellis_spec::layout::{Layout, Member, assign};
+use trellis_spec::quorum::NodeId;
+
+use super::observer::Observer;
+use crate::cluster::Known;
+use crate::folder::NodeName;
+use crate::link::PeerId;
+
+/// Whether everything is where the newest layout wants it. What this says, `trellis layout apply --wait`, `trellis layout
+/// history` and `trellis status` say.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "state")]
+pub enum Transition {
+    /// It is.
+    #[default]
+    Done,
+    /// All that can be reached have what they should. These lack something, and cannot be reached.
+    Waiting {
+        /// Their ids.
+        nodes: Vec<String>,
+    },
+    /// No older layout is needed any more, and some nodes still copy what the newest one gave them.
+    Copying {
+        /// Shares that are missing.
+        shares: usize,
+    },
+    /// Older layouts are needed until enough is copied.
+    Moving,
+}
+
+impl Transition {
+    /// By whether older layouts are needed, and by what each node has.
+    pub fn of(state: LayoutState, roles: &[RoleReport]) -> Self {
+        let lacking = || roles.iter().filter(|role| role.shares_synced < role.shares);
+        let copying = lacking().filter(|role| role.is_connected);
+        let shares = copying.map(|role| role.shares - role.shares_synced).sum();
+        let nodes: Vec<String> = lacking().map(|role| role.id.clone()).collect();
+        match (state, shares, nodes.as_slice()) {
+            (LayoutState::Moving, ..) => Transition::Moving,
+            (LayoutState::Settled, 0, []) => Transition::Done,
+            (LayoutState::Settled, 0, _) => Transition::Waiting { nodes },
+            (LayoutState::Settled, shares, _) => Transition::Copying { shares },
+        }
+    }
+}
+
+/// Whether data move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LayoutState {
+    /// The newest layout is the only one that is needed.
+    Settled,
+    /// Older ones are needed until enough is copied.
+    Moving,
+}
+
+impl LayoutState {
+    pub(crate) fn of(active: usize) -> Self {
+        match active {
+            0 | 1 => LayoutState::Settled,
+            _ => LayoutState::Moving,
+        }
+    }
+}
+
+/// What a node does in a layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "kind")]
+pub enum Role {
+    /// It stores partitions.
+    Storage {
+        /// Bytes that it offers.
+        capacity_bytes: u64,
+    },
+    /// It answers clients and stores nothing.
+    Gateway,
+    /// It was away when the layout was made, and stores nothing before it is back and another layout is applied.
+    Absent {
+        /// Bytes that it offers then.
+        capacity_bytes: u64,
+    },
+}
+
+impl Role {
+    pub(crate) fn of(role: assign::Role) -> Self {
+        match role {
+            assign::Role::Storage { capacity_bytes } => Role::Storage { capacity_bytes },
+            assign::Role::Gateway => Role::Gateway,
+            assign::Role::Absent { capacity_bytes } => Role::Absent { capacity_bytes },
+        }
+    }
+
+    pub(crate) fn in_layout(self) -> assign::Role {
+        match self {
+            Role::Storage { capacity_bytes } => assign::Role::Storage { capacity_bytes },
+            Role::Gateway => assign::Role::Gateway,
+            Role::Absent { capacity_bytes } => assign::Role::Absent { capacity_bytes },
+        }
+    }
+}
+
+/// A node of a layout.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleReport {
+    /// What configurations call it.
+    pub id: String,
+    /// Its zone.
+    pub zone: String,
+    /// What it does.
+    pub role: Role,
+    /// Words for people.
+    pub tags: Vec<String>,
+    /// Partitions that it holds.
+    pub partitions: usize,
+    /// Of its shares, so many are there.
+    pub shares_synced: usize,
+    /// Its shares of rows and of blocks.
+    pub shares: usize,
+    /// Whether requests get through to it now.
+    pub is_connected: bool,
+}
+
+/// Partitions that cannot move: a majority of those who hold them would have to be reached for that.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stuck {
+    /// How many.
+    pub partitions: u64,
+    /// Of so many.
+    pub of: u64,
+    /// Who of their replicas is not connected.
+    pub away: Vec<NodeName>,
+}
+
+/// Shares of rows and of blocks, and how many of them are where they belong.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) synced: usize,
+    pub(crate) shares: usize,
+}
+
+/// Of one node.
+pub(crate) fn progress_of(known: &Known, layout: &Layout, node: NodeId) -> Progress {
+    let held = layout.partitions().filter(|partition| layout.holds(node, *partition));
+    held.fold(Progress::default(), |sum, partition| Progress {
+        synced: sum.synced + usize::from(known.synced(partition, node) >= layout.version),
+        shares: sum.shares + 1,
+    })
+}
+
+/// The numbers of the layouts that some partition needs.
+pub(crate) fn active(known: &Known, newest: &Layout) -> BTreeSet<u64> {
+    let needed = |partition| {
+        let view = known.peer.knowledge.view(partition);
+        view.lo.0..=view.hi.0
+    };
+    newest.partitions().flat_map(needed).collect()
+}
+
+/// Whether everything is where the newest layout wants it.
+pub(crate) fn transition(observer: &Observer, known: &Known) -> Transition {
+    let transition = |newest| {
+        let state = LayoutState::of(active(known, newest).len());
+        Transition::of(state, &roles(observer, known, newest))
+    };
+    known.peer.knowledge.newest().map(transition).unwrap_or_default()
+}
+
+pub(crate) fn roles(observer: &Observer, known: &Known, newest: &Layout) -> Vec<RoleReport> {
+    let role = |member: &Member| {
+        let held = newest
+            .row_partitions()
+            .filter(|partition| newest.holds(member.id, *partition));
+        let progress = progress_of(known, newest, member.id);
+        RoleReport {
+            id: NodeName::of(member).to_string(),
+            zone: member.zone.clone(),
+            role: Role::of(member.role),
+            tags: member.tags.clone(),
+            partitions: held.count(),
+            shares_synced: progress.synced,
+            shares: progress.shares,
+            is_connected: observer.is_connected(PeerId(member.key)),
+        }
+    };
+    let mut roles: Vec<RoleReport> = newest.members.iter().map(role).collect();
+    roles.sort_by(|a, b| (&a.zone, &a.id).cmp(&(&b.zone, &b.id)));
+    roles
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn role(id: &str, shares_synced: usize, is_connected: bool) -> RoleReport {
+        RoleReport {
+            id: id.to_owned(),
+            zone: String::new(),
+            role: Role::Gateway,
+            tags: Vec::new(),
+            partitions: 0,
+            shares_synced,
+            shares: 4,
+            is_connected,
+        }
+    }
+
+    #[test]
+    fn a_layout_is_done_when_everybody_has_what_it_gives_them() {
+        let of = |state, roles: &[RoleReport]| Transition::of(state, roles);
+        let whole = [role("a", 4, true), role("b", 4, false)];
+        assert_eq!(of(LayoutState::Settled, &whole), Transition::Done);
+        assert_eq!(of(LayoutState::Moving, &whole), Transition::Moving);
+        let away = [role("a", 4, true), role("b", 3, false)];
+        let nodes = vec!["b".to_owned()];
+        assert_eq!(of(LayoutState::Settled, &away), Transition::Waiting { nodes });
+        let copying = [role("a", 2, true), role("b", 3, false)];
+        assert_eq!(of(LayoutState::Settled, &copying), Transition::Copying { shares: 2 });
+    }
+}
