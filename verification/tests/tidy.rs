@@ -13,10 +13,10 @@ const LONG_FILES: [(&str, &str); 0] = [];
 /// Types with a field that is not written, each with the reason. Encodings are held to values that a reader makes up
 /// (`node/src/testing/fuzzing/choices.rs`), and it would not miss such a field.
 const UNWRITTEN: [(&str, &str); 4] = [
-    ("node/src/admin/api.rs", "the answer itself has the status"),
+    ("node/src/admin/refusal.rs", "the answer itself has the status"),
     ("node/src/cluster/limits.rs", "the size of parts is in no configuration"),
     (
-        "s3api/src/object/multipart.rs",
+        "s3api/src/store/multipart.rs",
         "how a part is encrypted is told when it was just stored",
     ),
     (

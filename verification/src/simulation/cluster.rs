@@ -21,11 +21,11 @@ use trellis_spec::peer::{Answer, Envelope, Peer};
 use trellis_spec::quorum::NodeId;
 
 use super::design::shape::Shape;
-use super::faults::sabotage::Sabotage;
 use super::records::recording::Recording;
 use super::records::tally::Tally;
 use super::records::watch::Watched;
-use super::scenario::Stage;
+use super::sabotage::Sabotage;
+use super::stage::Stage;
 
 /// Names that events of nodes are recorded under.
 const NAMES: [&str; 10] = [

@@ -20,8 +20,11 @@ mod clients;
 mod cluster;
 mod design;
 mod faults;
+mod inspection;
 mod records;
+mod sabotage;
 pub mod scenario;
+mod stage;
 
 use std::any::Any;
 use std::cell::Cell;
@@ -36,22 +39,23 @@ use trellis_node::testing::simulation::Simulation;
 
 use crate::history::anomaly::Kind;
 use crate::history::{self, Operation};
-use checks::{healing, inspection};
+use checks::healing;
 use clients::client::Client;
 use clients::stock;
 use cluster::SimulatedCluster;
 use design::dice::Dice;
-pub use design::setup::{Field, Scale, Setup, Weather};
 use design::shape::Shape;
-pub use design::shrink::shrink;
-pub use faults::sabotage::Sabotage;
 use faults::{harm, relayout};
 use records::account::Account;
-pub use records::journal::Harm;
 use records::journal::Journal;
 use records::ledger::Ledger;
 use records::recording::Recording;
+
+pub use design::setup::{Field, Scale, Setup, Weather};
+pub use design::shrink::shrink;
+pub use records::journal::Harm;
 pub use records::tally::Tally;
+pub use sabotage::Sabotage;
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

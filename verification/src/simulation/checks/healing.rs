@@ -9,10 +9,10 @@ use super::wholeness;
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
 use crate::simulation::clients::fleeting::{self, Found};
-use crate::simulation::clients::session::{Manners, Session, Size, Spot, scope};
+use crate::simulation::clients::session::{Manners, Session, Size, Spot};
 use crate::simulation::design::shape::Clocks;
 use crate::simulation::faults::relayout;
-use crate::simulation::records::journal::LASTING;
+use crate::simulation::records::journal::{LASTING, scope};
 
 /// The client that prepares and inspects; the others are numbered from one.
 const INSPECTOR: u32 = 0;

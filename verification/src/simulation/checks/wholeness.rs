@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use trellis_node::cluster::Redundancy;
 
-use super::inspection;
-use crate::simulation::World;
 use crate::simulation::design::shape::Clocks;
+use crate::simulation::{World, inspection};
 
 /// As long as comparing, scrubbing and copying may take in peace.
 const WHOLE_WITHIN: Duration = Duration::from_secs(15 * 60);
@@ -27,7 +26,7 @@ pub(crate) async fn prove(world: &World) {
         asked = (asked + 1) % nodes;
         let redundancy = world.cluster.redundancy(asked).await;
         if let Some(said) = redundancy.as_ref().filter(|said| is_full(world, said, &walls)) {
-            inspection::check_gate(world, asked, said);
+            inspection::check_redundancy(world, asked, said);
             break;
         }
         if world.dice.now() - began > limit {

@@ -2,7 +2,7 @@
 
 use trellis_node::store::OpenObject;
 use trellis_s3api::object::Metadata;
-use trellis_s3api::object::annotations::AnnotationDirective;
+use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore};
 
 use super::session::{Session, Spot, key, write_condition};

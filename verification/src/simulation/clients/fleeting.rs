@@ -8,9 +8,10 @@ use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 
-use super::session::{Session, Size, Spot, caller, scope, unknown};
+use super::session::{Session, Size, Spot, caller, unknown};
 use crate::history::{Action, Condition, Entry, Outcome};
 use crate::simulation::cluster::Told;
+use crate::simulation::records::journal::scope;
 
 /// The names of buckets that come and go.
 pub(crate) const NAMES: [&str; 2] = ["fleeting-one", "fleeting-two"];

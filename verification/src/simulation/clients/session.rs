@@ -18,9 +18,9 @@ use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 
 use crate::history::{Action, Condition, Entry, Outcome};
-use crate::simulation::World;
-use crate::simulation::checks::inspection;
 use crate::simulation::cluster::Told;
+use crate::simulation::records::journal::scope;
+use crate::simulation::{World, inspection};
 
 /// How often one in a hundred clients does not wait for the answer.
 const HANG_UPS_PERCENT: u32 = 3;
@@ -67,12 +67,6 @@ impl Spot {
     pub(crate) fn name(&self) -> String {
         format!("{}{}", scope(&self.bucket), self.key)
     }
-}
-
-/// What the names of a bucket's keys begin with.
-pub(crate) fn scope(bucket: &BucketInfo) -> String {
-    let id: String = bucket.id.0.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-    format!("{id}/")
 }
 
 impl Session {

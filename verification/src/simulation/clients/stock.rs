@@ -3,9 +3,10 @@
 use futures_util::future::join_all;
 use trellis_s3api::bucket::BucketInfo;
 
-use super::session::{Manners, Session, Size, Spot, scope};
+use super::session::{Manners, Session, Size, Spot};
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
+use crate::simulation::records::journal::scope;
 
 /// How many keys are written at a time.
 const WRITERS: usize = 32;

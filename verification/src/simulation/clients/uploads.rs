@@ -8,8 +8,8 @@ use md5::{Digest, Md5};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::multipart::{Completion, NamedPart};
 use trellis_s3api::object::{Etag, ObjectInfo};
+use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
 use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
 

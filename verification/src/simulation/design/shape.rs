@@ -1,7 +1,7 @@
 //! What a run is like: drawn first, so that runs differ in more than in their luck.
 //!
 //! In a storm nobody's clock is wrong, no block rots and no tombstone is forgotten, so that what lies on the disks can be
-//! held against what clients were told, at every moment ([`crate::simulation::checks::inspection`]).
+//! held against what clients were told, at every moment ([`crate::simulation::inspection`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use trellis_spec::register::WriteMode;
 
 use super::dice::Dice;
 use super::setup::{Field, Setup, Weather};
-use crate::simulation::faults::sabotage::Sabotage;
+use crate::simulation::sabotage::Sabotage;
 
 /// The longest that flushes take, in runs with fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [

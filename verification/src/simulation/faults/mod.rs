@@ -2,5 +2,4 @@
 
 pub(super) mod harm;
 pub(super) mod relayout;
-pub(super) mod sabotage;
 pub(super) mod storm;

@@ -51,7 +51,7 @@ async fn change(world: &World, at: usize) {
         Some(Err(
             ElectError::Unreached
             | ElectError::Unknown
-            | ElectError::Out(_)
+            | ElectError::Fenced(_)
             | ElectError::Changed
             | ElectError::Layouts(_),
         )) => "an election did not end",

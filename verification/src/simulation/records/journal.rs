@@ -189,3 +189,9 @@ impl Journal {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+/// What the names of a bucket's keys begin with.
+pub(crate) fn scope(bucket: &BucketInfo) -> String {
+    let id: String = bucket.id.0.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    format!("{id}/")
+}

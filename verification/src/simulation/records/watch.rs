@@ -10,7 +10,7 @@ use trellis_spec::register::{Purpose, Reply, Request};
 use trellis_spec::row::Row;
 
 use super::tally::Tally;
-use crate::simulation::faults::sabotage::Sabotage;
+use crate::simulation::sabotage::Sabotage;
 
 /// A node's service, with somebody who counts in front of it.
 pub(crate) struct Watched {

@@ -19,19 +19,19 @@ use super::election;
 use super::forgetting::Forgetting;
 use super::layouts::{self, Succession};
 use super::limits::{self, CLOCK_UNIT};
-use super::stage::Stage;
-use super::subject::{Rows, Subject};
 use crate::history::{Condition, Operation, Outcome};
 use crate::simulation::World;
-use crate::simulation::checks::inspection::{Inspection, readable};
 use crate::simulation::clients::session::{Manners, Session, Size, Spot};
 use crate::simulation::cluster::SimulatedCluster;
 use crate::simulation::design::dice::Dice;
 use crate::simulation::design::setup::Weather;
 use crate::simulation::design::shape::Shape;
+use crate::simulation::inspection::{Inspection, readable};
 use crate::simulation::records::journal::{Journal, LASTING};
 use crate::simulation::records::ledger::Ledger;
 use crate::simulation::records::tally::Tally;
+use crate::simulation::stage::Stage;
+use crate::simulation::stage::subject::{Rows, Subject};
 
 /// Nodes at most, one of them for the inspection.
 const NODES_MAX: usize = 10;

@@ -33,11 +33,11 @@ use super::Play;
 use super::client::Wanted;
 use super::collecting::{Collecting, Question};
 use super::layouts::line_of_blocks;
-use super::stage::{Stage, Which, name};
-use super::subject::Rows;
 use crate::history::Condition;
 use crate::simulation::World;
 use crate::simulation::clients::session::{Manners, Session, Size, Spot};
+use crate::simulation::stage::subject::Rows;
+use crate::simulation::stage::{Stage, Which, name};
 use crate::stored;
 
 /// How long a node may take to do the first of two things.

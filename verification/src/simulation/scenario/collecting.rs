@@ -12,11 +12,11 @@ use trellis_spec::block::{Dead, Finding};
 use trellis_spec::row::{BlockReference, VersionId};
 
 use super::forgetting::MUCH_LATER;
-use super::stage::name;
 use crate::history::Outcome;
 use crate::simulation::World;
 use crate::simulation::clients::session::unknown;
 use crate::simulation::cluster::SimulatedCluster;
+use crate::simulation::stage::name;
 
 /// See the module.
 pub(super) struct Collecting {

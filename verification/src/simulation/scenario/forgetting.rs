@@ -14,9 +14,9 @@ use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Reports;
 
-use super::stage::name;
-use super::subject::Rows;
 use crate::simulation::World;
+use crate::simulation::stage::name;
+use crate::simulation::stage::subject::Rows;
 
 /// When nodes are ordered to forget a tombstone it is old, by their clocks.
 pub(super) const MUCH_LATER: Duration = Duration::from_secs(3 * 24 * 3600);

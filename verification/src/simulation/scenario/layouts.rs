@@ -36,11 +36,11 @@ use trellis_spec::layout::{
 use trellis_spec::row::{Address, BlockName, BucketId, Placement};
 use trellis_spec::stamp::Stamp;
 
-use super::stage::{Stage, name};
 use crate::simulation::World;
-use crate::simulation::checks::inspection::{Inspection, partition_of};
 use crate::simulation::cluster::SimulatedCluster;
 use crate::simulation::design::shape::Shape;
+use crate::simulation::inspection::{Inspection, partition_of};
+use crate::simulation::stage::{Stage, name};
 use crate::stored;
 
 /// Layouts that follow each other on a stage.

@@ -28,8 +28,6 @@ mod election;
 mod forgetting;
 mod layouts;
 mod limits;
-mod stage;
-mod subject;
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -38,13 +36,12 @@ use trellis_model::operations::value::{Key, OpIndex};
 use trellis_model::worlds::rows::{Action, Ask, Asked, Beat, Cue, Heard, Plot, Said, Verdict};
 use trellis_node::testing::simulation::Simulation;
 
+use super::stage::subject::{show, without_content};
+use super::stage::{Which, name};
 use crate::history::report::Report;
 use crate::history::{self, Operation};
 use actors::Actors;
 use layouts::Succession;
-pub(crate) use stage::Stage;
-use stage::{Which, name};
-use subject::{show, without_content};
 
 /// Nodes have so long for what follows a step by itself: pauses between tries, requests that are sent again.
 const FOLLOWED_WITHIN: Duration = Duration::from_secs(3);

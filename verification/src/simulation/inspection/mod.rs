@@ -30,10 +30,10 @@ use trellis_spec::register::Cell;
 use trellis_spec::row::{Address, Block, BucketId, Placement, Row, RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
 
+use super::World;
+use super::design::setup::Weather;
+use super::records::ledger::Acknowledged;
 use crate::history::{Action, Outcome};
-use crate::simulation::World;
-use crate::simulation::design::setup::Weather;
-use crate::simulation::records::ledger::Acknowledged;
 use crate::stored::blocks_of;
 use disks::{cell, cells, floor, has_data, keeps, known, name_of, nodes_of, stamp, tag_of, version_of};
 
@@ -73,7 +73,7 @@ struct Current<'a> {
 /// The row of an object in the bucket that nobody deletes, and its partition.
 fn row_of(world: &World, name: &str) -> Option<RowKey> {
     let bucket = world.journal.lasting()?;
-    let key = name.strip_prefix(&crate::simulation::clients::session::scope(&bucket))?;
+    let key = name.strip_prefix(&crate::simulation::records::journal::scope(&bucket))?;
     Some(Address::object(BucketId(bucket.id.0), 1, key.as_bytes()).key)
 }
 
@@ -154,13 +154,13 @@ pub(crate) async fn question(world: &World, is_over: &Flag<bool>) {
             } else {
                 "a node said that something is missing"
             });
-            check_gate(world, at, &said);
+            check_redundancy(world, at, &said);
         }
     }
 }
 
 /// Holds what a node said of redundancy against the disks.
-pub(crate) fn check_gate(world: &World, at: usize, said: &Redundancy) {
+pub(crate) fn check_redundancy(world: &World, at: usize, said: &Redundancy) {
     let mut inspection = Inspection::default();
     inspection.learn(world);
     let (Some(until_us), Some(newest)) = (said.full_until_us, inspection.newest.clone()) else {

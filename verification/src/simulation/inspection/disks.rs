@@ -9,7 +9,7 @@ use trellis_spec::row::{Block, Object, Row, RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
 
 use crate::simulation::World;
-use crate::simulation::clients::session::scope;
+use crate::simulation::records::journal::scope;
 use crate::stored;
 
 /// What a node that is up knows of layouts.

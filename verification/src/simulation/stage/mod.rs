@@ -3,6 +3,8 @@
 //! It stands between a node and the network. A request waits before it leaves, its answer before it arrives, each in a
 //! task of its own that outlives its sender, as messages do. Everything else, about buckets' names say, passes at once.
 
+pub(super) mod subject;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,7 +20,7 @@ use trellis_spec::layout::View;
 use trellis_spec::peer::Answer;
 use trellis_spec::row::BlockReference;
 
-use super::subject::{Subject, reference, show};
+use subject::{Subject, reference, show};
 
 /// How long a node may take to answer what is delivered to it.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);

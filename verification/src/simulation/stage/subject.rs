@@ -7,7 +7,7 @@ use trellis_model::worlds::rows::{Ask, Asked, Held, Said};
 use trellis_node::cluster::{asked_of_elector, decode, said_by_elector};
 use trellis_node::link::Message;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
 use trellis_spec::layout::{Layout, Partition, Refusal, View};
 use trellis_spec::peer::{Answer, Call, Envelope};
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Placement, RowKey};
@@ -27,7 +27,7 @@ pub(crate) enum Subject {
 
 /// Some objects, their bucket's row and gate, and pulls of the partition where they are.
 pub(crate) struct Rows {
-    pub(super) by_key: BTreeMap<RowKey, Key>,
+    pub(crate) by_key: BTreeMap<RowKey, Key>,
     objects: u8,
     all_objects: RowKey,
     pub(crate) partition: Partition,
@@ -50,7 +50,7 @@ impl Subject {
 
     /// Is it answered with nothing at once? Syncs of the model pull everything, and nodes do where nobody tells them what they
     /// need not pull.
-    pub(super) fn is_declined(&self, message: &Message) -> bool {
+    pub(crate) fn is_declined(&self, message: &Message) -> bool {
         let Subject::Rows(rows) = self else { return false };
         let of_block = rows.block.map(|(_, partition)| partition);
         decode::<Envelope>(&message.head).is_ok_and(|asked| {
@@ -148,7 +148,7 @@ impl Rows {
 }
 
 /// What the rows of a bucket hold is not compared: the model's bucket is there without ever having been created.
-pub(super) fn without_content(said: Said) -> Said {
+pub(crate) fn without_content(said: Said) -> Said {
     match said {
         Said::Row(_) => Said::Row(Held::Nothing),
         Said::Promise(_) => Said::Promise(Held::Nothing),
