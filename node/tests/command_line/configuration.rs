@@ -250,7 +250,7 @@ fn what_root_makes_in_a_folder_belongs_to_its_owner() {
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
     let strangers = owners(home.path());
-    let roots = strangers.iter().filter(|(file, owner)| *owner != STRANGER);
+    let roots = strangers.iter().filter(|(_, owner)| *owner != STRANGER);
     assert_eq!(roots.collect::<Vec<_>>(), [&(path("log"), 0)]);
     assert!(strangers.len() > 20, "{strangers:?}");
 }
