@@ -23,6 +23,7 @@ pub(crate) fn configure(front: FrontDoorConfig, env: &Env, observer: &Observer, 
         clock: Arc::new(move || WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed())),
         health: Arc::new(move || Box::pin(health(observer.clone()))),
         served: Arc::new(move |served| counted.count(served)),
+        downloads: super::runtime::downloads(),
         ..front
     }
 }

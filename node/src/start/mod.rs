@@ -7,4 +7,5 @@ pub(crate) mod front;
 pub mod node;
 mod operator;
 pub mod preflight;
+pub(crate) mod runtime;
 pub mod server;

@@ -24,6 +24,7 @@ use tracing::warn;
 use super::FrontDoor;
 use crate::http::answer::ResponseBody;
 use crate::http::connection::activity::Activity;
+use crate::http::connection::downloads;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::connection::socket::Socket;
@@ -169,7 +170,7 @@ async fn converse<C>(
                     .headers_mut()
                     .insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response.map(|body| open.until_the_end_of(body)))
+            Ok::<_, Infallible>(open.until_the_end_of(response))
         }
     });
     let config = site.config();
@@ -274,10 +275,14 @@ impl<S: Site> Connections<S> {
         }
         let (site, certificates) = (self.site.clone(), self.certificates.clone());
         let (mut stopped, watched) = (self.leaving.clone(), activity.clone());
-        let task = self.tasks.spawn(async move {
+        let connection = Box::pin(async move {
             let shutdown = async { while stopped.changed().await.is_ok() {} };
             welcome(&site, stream, certificates, watched, shutdown).await;
         });
+        let downloads = self.site.config().downloads.clone();
+        let task = self
+            .tasks
+            .spawn(downloads::run(connection, activity.clone(), downloads));
         self.activities.insert(task.id(), activity);
     }
 

@@ -71,6 +71,8 @@ pub struct FrontDoorConfig {
     pub served: Arc<dyn Fn(Served) + Send + Sync>,
     /// Is told more of every such request, when all of its answer was sent; for a log of requests.
     pub log_request: Option<Arc<dyn Fn(RequestRecord) + Send + Sync>>,
+    /// A runtime with timers on which large bodies are sent over HTTP/1, so that they keep no other request waiting.
+    pub downloads: Option<tokio::runtime::Handle>,
 }
 
 impl Default for FrontDoorConfig {
@@ -98,6 +100,7 @@ impl Default for FrontDoorConfig {
             health: Arc::new(|| Box::pin(std::future::ready(Health::Well("{\"serving\":true}\n".to_owned())))),
             served: Arc::new(|_| {}),
             log_request: None,
+            downloads: None,
         }
     }
 }

@@ -7,11 +7,10 @@ use std::future::Future;
 use std::io;
 
 use clap::Args;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::logging::{self, BadFilter, LogFormat};
+pub(super) use crate::start::runtime::runtime;
 
 /// Options of the log.
 #[derive(Debug, Args)]
@@ -73,19 +72,4 @@ impl Signals {
             () = self.received() => tracing::warn!("stopped at once; the next start recovers"),
         }
     }
-}
-
-/// Builds without optimisation keep so much on the stack that the usual 2 MiB overflow.
-const STACK_BYTES: usize = 16 << 20;
-
-/// A runtime for nodes, which may open as many files as the system lets them: each connection of a client is one.
-pub(super) fn runtime() -> io::Result<Runtime> {
-    let limit = getrlimit(Resource::Nofile);
-    let current = limit.maximum;
-    // With fewer, the log tells what could not be opened.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
-    Builder::new_multi_thread()
-        .enable_all()
-        .thread_stack_size(STACK_BYTES)
-        .build()
 }

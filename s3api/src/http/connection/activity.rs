@@ -10,8 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::Version;
 use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::CONTENT_LENGTH;
+use hyper::{Response, Version};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -23,6 +24,8 @@ const STALLED_MAX_MS: u64 = 24 * 3600 * 1000;
 const STALLED_MIN_MS: u64 = 60_000;
 /// How long one without a request is left alone then: its request may be on its way.
 const IDLE_MIN_MS: u64 = 1_000;
+/// A longer body is a download. A shorter one is sent before moving to another thread would pay.
+const DOWNLOAD_BYTES: u64 = 1 << 20;
 
 /// What happens on one connection. Clones are about the same one.
 #[derive(Clone)]
@@ -63,6 +66,8 @@ struct State {
     dismissed: bool,
     /// Whether the next answer is the last one.
     leaving: bool,
+    /// Whether its only request is a download. Those of HTTP/2 share their connection with others.
+    downloading: bool,
 }
 
 /// The body of an answer; while it lives, its request is open.
@@ -168,6 +173,11 @@ impl Activity {
         self.state().has_streams()
     }
 
+    /// Whether it has nothing to do but to send a large body.
+    pub(crate) fn is_downloading(&self) -> bool {
+        self.state().downloading
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -185,6 +195,7 @@ impl State {
             unread: false,
             dismissed: false,
             leaving: false,
+            downloading: false,
         }
     }
 
@@ -203,6 +214,7 @@ impl State {
 
     fn close(&mut self, now: Instant) {
         self.requests -= 1;
+        self.downloading = false;
         self.idle_since = now;
     }
 
@@ -240,8 +252,13 @@ impl State {
 
 impl OpenRequest {
     /// Keeps the request open until the answer is handed over.
-    pub(crate) fn until_the_end_of<B>(self, body: B) -> OpenBody<B> {
-        OpenBody { body, _request: self }
+    pub(crate) fn until_the_end_of<B>(self, response: Response<B>) -> Response<OpenBody<B>> {
+        let length = response.headers().get(CONTENT_LENGTH);
+        if length.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(DOWNLOAD_BYTES) {
+            let mut state = self.0.state();
+            state.downloading = !state.has_streams();
+        }
+        response.map(|body| OpenBody { body, _request: self })
     }
 }
 
