@@ -87,29 +87,14 @@ impl Cell {
         needs.sort();
         needs.dedup();
         for (prefix, size, count) in needs {
-            let clients = FILLING_CLIENTS.min(count);
-            let mut filling = JoinSet::new();
-            for first in 0..clients {
-                let (mut client, prefix) = (Client::new(system, first as u32, size), prefix.clone());
-                filling.spawn(async move {
-                    let mut failed = 0;
-                    for number in (first..count).step_by(clients as usize) {
-                        failed += u64::from(!client.put_patiently(&format!("{prefix}/{number}")).await);
-                    }
-                    failed
-                });
-            }
-            let failed = filling.join_all().await.into_iter().sum();
-            if failed > 0 {
-                let name = system.name.clone();
-                return Err(SystemError::Unprepared { name, failed });
-            }
+            fill(system, &prefix, size, count).await?;
         }
         Ok(())
     }
 
     /// Measures one system.
     pub async fn measure(self, system: &System) -> Result<Measured, SystemError> {
+        self.warm_up(system).await;
         let (clock, used) = (Clock::start(), system.processor_seconds()?);
         let times = match self.operation {
             Operation::GetBesideLarge => self.beside_large(system).await?,
@@ -127,6 +112,19 @@ impl Cell {
             elapsed: clock.elapsed(),
             processor_seconds: system.processor_seconds()? - used,
         })
+    }
+
+    /// Each store begins with what it is to read in the page cache, and with no writes of the store before it under way.
+    async fn warm_up(self, system: &System) {
+        rustix::fs::sync();
+        for (prefix, _, count) in self.needs().into_iter().filter(|_| self.operation != Operation::List) {
+            for node in 0..system.target.endpoints.len() {
+                let mut client = Client::new(system, node as u32, 0);
+                for number in 0..count {
+                    client.get(&format!("{prefix}/{number}"), None).await;
+                }
+            }
+        }
     }
 
     fn spawn(self, system: &System) -> JoinSet<Times> {
@@ -163,6 +161,33 @@ impl Cell {
     }
 }
 
+/// Stores so many objects of this size, numbered below a prefix.
+pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64) -> Result<(), SystemError> {
+    let clients = FILLING_CLIENTS.min(count);
+    let mut filling = JoinSet::new();
+    for first in 0..clients {
+        let (mut client, prefix) = (Client::new(system, first as u32, size), prefix.to_owned());
+        filling.spawn(async move {
+            let mut failed = 0;
+            for number in (first..count).step_by(clients as usize) {
+                failed += u64::from(!client.put_patiently(&format!("{prefix}/{number}")).await);
+            }
+            failed
+        });
+    }
+    let failed = filling.join_all().await.into_iter().sum();
+    if failed > 0 {
+        let name = system.name.clone();
+        return Err(SystemError::Unprepared { name, failed });
+    }
+    Ok(())
+}
+
+/// Reads an object.
+pub(super) async fn is_there(system: &System, key: &str) -> bool {
+    Client::new(system, 0, 0).get(key, None).await
+}
+
 fn objects_of(size: usize) -> u64 {
     (READ_BYTES / size.max(1) as u64).clamp(4, 256)
 }
@@ -175,7 +200,8 @@ struct Client {
 }
 
 async fn work(system: System, number: u32, cell: Cell) -> Times {
-    let mut client = Client::new(&system, number, cell.size);
+    let writes = matches!(cell.operation, Operation::Put | Operation::Mixed);
+    let mut client = Client::new(&system, number, if writes { cell.size } else { 0 });
     let (mut times, clock, mut done) = (Times::default(), Clock::start(), 0);
     // Where the next page of a listing begins.
     let mut after = None;

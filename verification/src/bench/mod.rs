@@ -6,6 +6,7 @@ mod compare;
 mod join;
 mod load;
 mod peers;
+mod restart;
 mod system;
 mod times;
 
@@ -13,4 +14,5 @@ pub use cell::{Cell, Measured, Operation};
 pub use compare::Compare;
 pub use join::{Join, JoinError};
 pub use peers::{Peer, PeerError, Store};
+pub use restart::Restart;
 pub use system::{System, SystemError};

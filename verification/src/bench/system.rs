@@ -120,6 +120,16 @@ impl System {
         Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
     }
 
+    /// The number behind a name in a file of `/proc/ID`, for all its processes together.
+    pub(super) fn counted(&self, file: &str, name: &str) -> io::Result<u64> {
+        let of = |id: &u32| {
+            let text = std::fs::read_to_string(format!("/proc/{id}/{file}"))?;
+            let number = text.split_whitespace().skip_while(|word| *word != name).nth(1);
+            number.unwrap_or_default().parse::<u64>().map_err(io::Error::other)
+        };
+        self.processes.iter().map(of).sum()
+    }
+
     /// That of a client with a number: each node has its share of them.
     pub(super) fn connection(&self, client: u32) -> Connection {
         let endpoints = &self.target.endpoints;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use trellis_verification::bench::{Cell, Compare, Join, Operation, System};
+use trellis_verification::bench::{Cell, Compare, Join, Operation, Restart, System};
 use trellis_verification::clock::Clock;
 use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape, Traces};
 use trellis_verification::interruption::until_interrupted;
@@ -36,6 +36,8 @@ enum Command {
     ///
     /// Every object is read again afterwards. Takes some minutes, and about 12 GB of disk with the defaults.
     Join(Join),
+    /// What many small objects cost one node, and how long it takes to serve again after `kill -9`.
+    Restart(Restart),
 }
 
 #[derive(Args)]
@@ -74,6 +76,7 @@ async fn main() -> ExitCode {
         match Command::parse() {
             Command::Compare(compare) => compare.run().await,
             Command::Requests(options) => measure_requests(&options).await,
+            Command::Restart(restart) => restart.run().await,
             Command::Join(join) => Ok(join.run().await?),
         }
     };

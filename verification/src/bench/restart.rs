@@ -1,0 +1,79 @@
+//! What many small objects cost a node, and how long it takes to start with them after `kill -9`.
+
+use std::error::Error;
+use std::fs;
+use std::path::PathBuf;
+
+use super::cell::{fill, is_there};
+use super::system::System;
+use crate::clock::Clock;
+use crate::cluster::{Cluster, Fittings, Launch, Shape};
+
+/// The objects are stored in so many parts, and the node is killed after each.
+const PARTS: u64 = 5;
+
+/// What is measured.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Restart {
+    /// The program `trellis` to start.
+    #[arg(long)]
+    binary: PathBuf,
+    /// How many objects there are in the end.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(PARTS..))]
+    objects: u64,
+    /// The size of each.
+    #[arg(long, default_value_t = 200)]
+    bytes: usize,
+    /// Where the node keeps its data; a temporary folder by default.
+    #[arg(long)]
+    folder: Option<PathBuf>,
+}
+
+impl Restart {
+    /// Measures, and prints a row after each part.
+    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    pub async fn run(&self) -> Result<(), Box<dyn Error>> {
+        let temporary = tempfile::tempdir()?;
+        let launch = Launch {
+            binary: self.binary.clone(),
+            folder: std::path::absolute(self.folder.as_deref().unwrap_or(temporary.path()))?,
+            nodes: 1,
+            shape: Shape::Servers,
+            trace: None,
+            fittings: Fittings::default(),
+        };
+        fs::create_dir_all(&launch.folder)?;
+        let mut cluster = Cluster::start(&launch).await?;
+        println!("| objects | PUT per s | bytes written per PUT | index bytes per object | peak MiB | start, s |");
+        println!("|---|---|---|---|---|---|");
+        let each = self.objects / PARTS;
+        for part in 1..=PARTS {
+            let system = System::started("trellis", &cluster);
+            system.create_bucket().await?;
+            let clock = Clock::start();
+            fill(&system, &part.to_string(), self.bytes, each).await?;
+            let rate = each as f64 / clock.elapsed().as_secs_f64();
+            let written = system.counted("io", "write_bytes:")? / each;
+            let peak = system.counted("status", "VmHWM:")? >> 10;
+            cluster.kill(0).await?;
+            let files = fs::read_dir(launch.folder.join("node-1/rows/index"))?;
+            let index: u64 = files
+                .flatten()
+                .flat_map(|file| file.metadata())
+                .map(|file| file.len())
+                .sum();
+            let clock = Clock::start();
+            cluster.start_again(0)?;
+            cluster.wait_until_ready(0).await?;
+            if !is_there(&system, &format!("{part}/{}", each - 1)).await {
+                return Err("the last object cannot be read after the start".into());
+            }
+            let (objects, start) = (part * each, clock.elapsed().as_secs_f64());
+            println!(
+                "| {objects} | {rate:.0} | {written} | {} | {peak} | {start:.1} |",
+                index / objects
+            );
+        }
+        Ok(())
+    }
+}
