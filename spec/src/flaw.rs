@@ -199,6 +199,8 @@ flaws! {
     ToldBeforeUnsettled,
     /// A change that was made earlier and is not told yet is waited for.
     ToldBeforeOlder,
+    /// A listing skips tombstones where a majority holds the same ones, not wherever it holds nothing live.
+    SkipWithoutDigest,
 }
 
 /// Which guards are left out.

@@ -14,7 +14,7 @@ use crate::digest::leaves::{Digest, Extent, Tree};
 use crate::flaw::Rules;
 use crate::gate::GateState;
 use crate::layout::{self, Admitted, Knowledge, LayoutMark, Partition, Refusal, View};
-use crate::listing::Scanned;
+use crate::listing::{Deleted, Scanned};
 use crate::quorum::NodeId;
 use crate::register::{Cell, Purpose, Reply, Request, Served, Value};
 use crate::row::{BlockName, BlockReference, Gate, Row, RowKey, Summary, VersionId};
@@ -110,6 +110,15 @@ pub enum Call {
         /// The gate to report.
         gate: Option<RowKey>,
     },
+    /// For the tombstones that a range begins with.
+    Skip {
+        /// The first key, inclusive.
+        from: RowKey,
+        /// The end, exclusive.
+        to: RowKey,
+        /// At most so many.
+        limit: u64,
+    },
 }
 
 impl Call {
@@ -117,7 +126,7 @@ impl Call {
     /// there is; blocks are identified by their names.
     pub fn needs_floor(&self) -> bool {
         match self {
-            Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } => true,
+            Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => true,
             Call::Report(_) | Call::Forget(_) => true,
             Call::StoreBlock(_) | Call::ReferBlock(_) | Call::FetchBlock(_) | Call::PullReferences { .. } => false,
             Call::Pull { .. } | Call::Digest(_) | Call::Leaves(_) | Call::FetchWithin { .. } => false,
@@ -177,6 +186,8 @@ pub enum Answer {
     Failed,
     /// To `Summarize`.
     Summaries(Scanned<RowKey, Summary>),
+    /// To `Skip`.
+    Deleted(Deleted<RowKey>),
 }
 
 /// One node.

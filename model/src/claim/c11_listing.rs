@@ -20,6 +20,15 @@ pub(super) fn claim() -> Claim {
             Size::small("W;DEL|LIST", "strict", 17_963, strict).took(0),
             Size::small("W;W@1|LIST", "strict, one row a page", 20_800, paged).took(0),
             Size::small("W|W@1|LIST", "strict, one row a page", 73_636, paged).took(2),
+            Size::small("W;DEL|LIST", "strict, skipping", 1, skipping).took(1),
+            Size::walk(
+                "W;DEL|W@1|LIST;LIST",
+                "strict, skipping, ABC, then BCD",
+                2_000,
+                2,
+                skipping_moving,
+            )
+            .took(1),
             Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, 83_043, moving).took(1),
             Size::long_walk(
                 "W;DEL|W@1|LIST;R",
@@ -51,6 +60,10 @@ pub(super) fn claim() -> Claim {
                 Size::hunt("W|LIST;LIST", "strict", strict),
             ),
             Mutant::rule(Flaw::ListingFromOne, Size::hunt("W|LIST", "strict", strict)),
+            Mutant::rule(
+                Flaw::SkipWithoutDigest,
+                Size::hunt("W;DEL|LIST;LIST", "strict, skipping", skipping),
+            ),
             Mutant::named(
                 "page-of-oldest-layout",
                 "a page comes from a majority of every active layout, not of the oldest alone",
@@ -121,6 +134,16 @@ fn strict(world: &mut World) {
 fn paged(world: &mut World) {
     strict(world);
     world.page_limit = 1;
+}
+
+fn skipping(world: &mut World) {
+    strict(world);
+    world.skips = true;
+}
+
+fn skipping_moving(world: &mut World) {
+    moving(world);
+    world.skips = true;
 }
 
 fn moving(world: &mut World) {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use trellis_spec::flaw::Rules;
 use trellis_spec::gate::Emptiness;
-use trellis_spec::listing::{Counted, Listing, ListingStep, Page};
+use trellis_spec::listing::{Counted, Deleted, Listing, ListingStep, Page, Scanned, Skip, SkipStep, Tombstones};
+use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Attempt, Audience, Fetch, Read, ReadOutcome, Step};
 use trellis_spec::stamp::Stamp;
@@ -18,6 +19,8 @@ pub struct Pages<R> {
     sets: ReplicaSets,
     counted: Counted,
     suspects: Suspects,
+    /// Whether it tries to skip tombstones before each page.
+    skips: bool,
     from: Key,
     round: u32,
     found: BTreeMap<Key, Accepted<Cargo>>,
@@ -34,6 +37,7 @@ enum Phase<R> {
         read: Read<Cargo, R>,
         base: u32,
     },
+    Skipping(Skip<Key, R>),
 }
 
 /// What a deletion does with rows that a majority does not report alike.
@@ -67,6 +71,7 @@ impl<R: Rules> Pages<R> {
             sets,
             counted,
             suspects,
+            skips: false,
             from: Key(0),
             round,
             found: BTreeMap::new(),
@@ -75,8 +80,19 @@ impl<R: Rules> Pages<R> {
 
     /// Asks for the next page.
     pub fn scan(&mut self) -> PagesMove {
+        match self.skips {
+            true => self.ask(Phase::Skipping(Skip::new(self.sets.clone()))),
+            false => self.ask_for_rows(),
+        }
+    }
+
+    fn ask_for_rows(&mut self) -> PagesMove {
+        self.ask(Phase::Scanning(Listing::new(self.sets.clone(), self.counted)))
+    }
+
+    fn ask(&mut self, phase: Phase<R>) -> PagesMove {
         self.round += 1;
-        self.phase = Phase::Scanning(Listing::new(self.sets.clone(), self.counted));
+        self.phase = phase;
         PagesMove::Move(Move::Ask {
             round: self.round,
             audience: Audience::All,
@@ -99,11 +115,22 @@ impl<R: Rules> Pages<R> {
                     ListingStep::Done(page) => self.on_page(page),
                 }
             }
+            (Phase::Skipping(skip), Answer::Scanned(scanned)) if round == self.round => {
+                match skip.on((from, deleted(&scanned))) {
+                    SkipStep::Wait => PagesMove::Move(Move::Wait),
+                    SkipStep::Differing { .. } => self.ask_for_rows(),
+                    SkipStep::To(None) => PagesMove::All(self.found.clone()),
+                    SkipStep::To(Some(key)) => {
+                        self.from = key;
+                        self.ask_for_rows()
+                    }
+                }
+            }
             (Phase::Repairing { read, base, .. }, Answer::Row(reply)) if round > *base => {
                 let step = read.on_reply(round - *base, from, reply);
                 self.read_on(step)
             }
-            (Phase::Scanning(_) | Phase::Repairing { .. }, _) => PagesMove::Move(Move::Wait),
+            (Phase::Scanning(_) | Phase::Skipping(_) | Phase::Repairing { .. }, _) => PagesMove::Move(Move::Wait),
         }
     }
 
@@ -175,7 +202,7 @@ impl<R: Rules> Pages<R> {
     /// Goes on with a fresh stamp.
     pub fn stamped(&mut self, stamp: Stamp) -> PagesMove {
         match &mut self.phase {
-            Phase::Scanning(_) => PagesMove::Move(Move::Wait),
+            Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.again(stamp);
                 self.read_on(step)
@@ -187,7 +214,7 @@ impl<R: Rules> Pages<R> {
     pub fn on_view(&mut self, sets: ReplicaSets) -> PagesMove {
         self.sets = sets;
         match &mut self.phase {
-            Phase::Scanning(_) => self.scan(),
+            Phase::Scanning(_) | Phase::Skipping(_) => self.scan(),
             Phase::Repairing { read, .. } => {
                 let step = read.on_view(self.sets.clone());
                 self.read_on(step)
@@ -198,13 +225,21 @@ impl<R: Rules> Pages<R> {
     /// Goes on without those who did not answer.
     pub fn on_patience(&mut self) -> PagesMove {
         match &mut self.phase {
-            Phase::Scanning(_) => PagesMove::Move(Move::Wait),
+            Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.on_patience();
                 self.read_on(step)
             }
         }
     }
+}
+
+/// What the replica that has this page says to a listing that wants to skip.
+fn deleted(page: &Scanned<Key, Cargo>) -> Deleted<Key> {
+    let (mut tombstones, mut rows) = (Tombstones::default(), page.rows.iter());
+    let until = rows.find(|(key, held)| !tombstones.take(&[key.0], held, u64::MAX));
+    let until = until.map(|(key, _)| *key).or(page.bound);
+    Deleted { tombstones, until }
 }
 
 /// A client's listing.
@@ -215,6 +250,11 @@ impl<R: Rules> List<R> {
     /// A listing of all objects.
     pub fn new(sets: ReplicaSets) -> Self {
         List(Pages::new(sets, Counted::All, Suspects::ReadAgain, 0))
+    }
+
+    /// The same, which tries to skip tombstones before each page or does not.
+    pub fn skipping(self, skips: bool) -> Self {
+        List(Pages { skips, ..self.0 })
     }
 }
 

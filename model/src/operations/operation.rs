@@ -30,6 +30,8 @@ pub struct Order {
     pub keys: u8,
     /// What a deletion does with suspects.
     pub suspects: Suspects,
+    /// Whether listings try to skip tombstones before each page.
+    pub skips: bool,
 }
 
 /// The id of the attempt number `step` of an operation.
@@ -75,7 +77,7 @@ pub fn coordinator<R: Rules + Send + Sync + 'static>(order: &Order, sets: Replic
         Kind::Remove(condition) => put(condition, Content::Tombstone),
         Kind::Read | Kind::Again(_) => read(Fetch::Full),
         Kind::Head => read(Fetch::Head),
-        Kind::List => Box::new(List::<R>::new(sets)),
+        Kind::List => Box::new(List::<R>::new(sets).skipping(order.skips)),
         Kind::Elect => {
             let attempt: Election<Cargo, R> = Conditional::new(sets, op, Nominate::new(value()), u64::MAX);
             Box::new(OnRow::new(order.key, attempt, Teller))

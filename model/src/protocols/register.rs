@@ -106,6 +106,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             mode: WriteMode::Strict,
             keys: 1,
             suspects: Suspects::Count,
+            skips: false,
         };
         let members = here.config.members.iter().map(|member| NodeId(u64::from(*member)));
         let mut attempt = coordinator::<R>(&order, ReplicaSets::new(vec![members.collect()]));

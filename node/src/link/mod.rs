@@ -43,7 +43,7 @@ pub use roster::{LaneState, LaneStatus, PeerStatus, Taken};
 use crate::env::Boxed;
 
 /// The newest version of the messages between nodes.
-pub const VERSION: u16 = 11;
+pub const VERSION: u16 = 12;
 /// Since this version, nodes tell each other how they are.
 pub(crate) const SINCE_CONDITION: u16 = 8;
 /// Since this version, they ask for parts of blocks.
@@ -54,6 +54,8 @@ pub(crate) const SINCE_USAGE: u16 = 10;
 pub(crate) const SINCE_EVENTS: u16 = 11;
 /// Since this version, they send only what listings show of objects.
 pub(crate) const SINCE_SUMMARIES: u16 = 11;
+/// Since this version, listings skip tombstones.
+pub(crate) const SINCE_SKIPS: u16 = 12;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -80,7 +80,7 @@ impl ClusterStore {
         })
     }
 
-    /// The first live rows from `from` on: lists on over what was deleted until there is one, or nothing more.
+    /// The first live rows from `from` on: lists on over what was deleted, or skips it, until there is one, or nothing more.
     async fn range<V: Listable>(
         &self,
         bucket: &BucketInfo,
@@ -108,6 +108,7 @@ impl ClusterStore {
         let to = successor(prefix).expect("a table's letter is below 0xff");
         let most = self.coordinator.limits.scan_max_rows;
         let mut rows = limit.max(SCAN_LEAST_ROWS).min(most);
+        let mut skips = true;
         loop {
             let gate = Some(Address::gate(id, 0).key);
             let span = Span {
@@ -123,6 +124,22 @@ impl ClusterStore {
             match listed.page.bound.clone() {
                 Some(bound) if listed.page.live().next().is_none() => from = bound,
                 Some(_) | None => return Ok(Live::first(listed.page, limit)),
+            }
+            if skips && listed.page.rows.len() >= SCAN_LEAST_ROWS {
+                let rest = Span {
+                    from: from.clone(),
+                    ..span
+                };
+                match self.coordinator.skip_deleted(&rest).await {
+                    Some(behind) if behind == to => {
+                        return Ok(Live {
+                            rows: Vec::new(),
+                            resume: None,
+                        });
+                    }
+                    Some(behind) => from = behind,
+                    None => skips = false,
+                }
             }
             rows = (rows * 2).min(most);
         }

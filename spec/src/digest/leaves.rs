@@ -210,7 +210,7 @@ impl Tree {
 }
 
 /// Of one thing that is held.
-fn hash(key: &[u8], held: &[&[u8]]) -> u64 {
+pub(crate) fn hash(key: &[u8], held: &[&[u8]]) -> u64 {
     let mut hash = Hash::new_with_prefix((key.len() as u64).to_le_bytes());
     hash.update(key);
     held.iter().for_each(|part| hash.update(part));

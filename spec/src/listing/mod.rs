@@ -6,6 +6,7 @@
 //! out and prefixes folded (claim C11).
 
 mod merge;
+mod skip;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,6 +20,7 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Accepted, Value};
 use crate::stamp::Stamp;
+pub use skip::{Deleted, Skip, SkipStep, Tombstones};
 
 /// One replica's answer to a range read. Everything it tells is durable when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -123,6 +123,8 @@ pub struct World {
     pub body: Body,
     /// What deletions do with suspects.
     pub suspects: Suspects,
+    /// Whether listings try to skip tombstones before each page.
+    pub skips: bool,
     /// Rows in one answer to a scan.
     pub page_limit: usize,
     /// Are columns sorted?
@@ -173,6 +175,7 @@ impl World {
             deadlines: Deadlines::BeforeNext,
             body: Body::Absent,
             suspects: Suspects::Count,
+            skips: false,
             page_limit: usize::MAX,
             sorted: true,
             claims: Vec::new(),

@@ -280,9 +280,12 @@ impl Collected<'_> {
                     Some(moved) => return Reached::Moved(moved),
                     None => Kept::Neither,
                 },
-                Answer::Row { .. } | Answer::Scanned(_) | Answer::Summaries(_) | Answer::Block | Answer::NoBlock => {
-                    Kept::Neither
-                }
+                Answer::Row { .. }
+                | Answer::Scanned(_)
+                | Answer::Summaries(_)
+                | Answer::Deleted(_)
+                | Answer::Block
+                | Answer::NoBlock => Kept::Neither,
                 Answer::Pulled(_) | Answer::References { .. } => Kept::Neither,
                 Answer::Digest { .. } | Answer::Leaves(_) => Kept::Neither,
                 Answer::Reported(_) | Answer::Forgotten(_) => Kept::Neither,

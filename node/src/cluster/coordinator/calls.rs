@@ -96,7 +96,9 @@ impl Calls {
                         calls.catch_up(node, partition, *view).await;
                         return answered;
                     }
-                    Answer::Row { .. } | Answer::Scanned(_) | Answer::Summaries(_) => return answered,
+                    Answer::Row { .. } | Answer::Scanned(_) | Answer::Summaries(_) | Answer::Deleted(_) => {
+                        return answered;
+                    }
                     Answer::Stored
                     | Answer::NeedData
                     | Answer::Block

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::{Counted, ListingStep, Page};
+use trellis_spec::listing::{Counted, ListingStep, Page, Skip, SkipStep};
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Placement, Row, RowKey};
 use trellis_spec::trace::ListingEvent;
@@ -14,7 +16,11 @@ use super::place::{Place, Target};
 use super::{Coordinator, watched};
 use crate::cluster::replica::Payload;
 use crate::cluster::replica::summary::{Listable, replaced};
-use crate::link::{Lane, SINCE_SUMMARIES};
+use crate::env::seeded::NodeRules;
+use crate::link::{Lane, SINCE_SKIPS, SINCE_SUMMARIES};
+
+/// Tombstones that are skipped in one round trip. A replica that has to read them takes about a second.
+const SKIPPED_MAX: u64 = 1 << 20;
 
 /// A range of rows to read.
 pub struct Span {
@@ -67,6 +73,42 @@ impl Coordinator {
     /// One page of a range with its suspects: every row is there that was acknowledged, and perhaps some that were not.
     pub async fn list_as_it_is(&self, span: &Span, counted: Counted) -> Result<Listed, ClusterError> {
         self.scan_in_time(span, counted).await
+    }
+
+    /// Where a listing goes on behind the tombstones that the range begins with, as far as a majority holds the same ones.
+    /// Nothing where no majority tells: pages can be read all the same.
+    pub(crate) async fn skip_deleted(&self, span: &Span) -> Option<RowKey> {
+        let (deadline, mut limit) = (Duration::from_millis(self.limits.request_deadline_ms), SKIPPED_MAX);
+        while limit >= span.limit as u64 {
+            match self.env.timeout(deadline, self.skip(span, limit)).await.ok()? {
+                SkipStep::To(key) => return Some(key.unwrap_or_else(|| span.to.clone())),
+                SkipStep::Differing { fewest } => limit = fewest / 4,
+                SkipStep::Wait => return None,
+            }
+        }
+        Some(span.from.clone())
+    }
+
+    async fn skip(&self, span: &Span, limit: u64) -> SkipStep<RowKey> {
+        let place = self.place(&span.placement);
+        let mut skip = Skip::<_, NodeRules>::new(place.sets.clone());
+        let mut calls = FuturesUnordered::new();
+        for node in self.nearest_first(place.sets.members()) {
+            if self.calls.speaks(node, SINCE_SKIPS) {
+                let (from, to) = (span.from.clone(), span.to.clone());
+                let envelope = place.envelope(Call::Skip { from, to, limit });
+                let answered = self.call(node, Lane::Control, envelope, Payload::Nothing);
+                calls.push(async move { (node, answered.await.0) });
+            }
+        }
+        while let Some((node, answer)) = calls.next().await {
+            let Answer::Deleted(deleted) = answer else { continue };
+            let step = skip.on((node, deleted));
+            if step != SkipStep::Wait {
+                return step;
+            }
+        }
+        SkipStep::Wait
     }
 
     async fn scan_in_time<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {

@@ -239,9 +239,12 @@ pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
         Answer::Full => Err(Miss::Full),
         Answer::Failed => Err(Miss::Failed),
         Answer::Refused(_) | Answer::NeedData => Err(Miss::Unreached),
-        Answer::Scanned(_) | Answer::Summaries(_) | Answer::Block | Answer::NoBlock | Answer::Pulled(_) => {
-            Err(Miss::Unreached)
-        }
+        Answer::Scanned(_)
+        | Answer::Summaries(_)
+        | Answer::Deleted(_)
+        | Answer::Block
+        | Answer::NoBlock
+        | Answer::Pulled(_) => Err(Miss::Unreached),
         Answer::References { .. } | Answer::Digest { .. } | Answer::Leaves(_) => Err(Miss::Unreached),
         Answer::Reported(_) | Answer::Forgotten(_) => Err(Miss::Unreached),
     }

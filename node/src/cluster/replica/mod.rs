@@ -4,6 +4,7 @@
 //! rows visible before they are durable, and an answer about such a row would promise what a crash can take back.
 
 pub(super) mod cells;
+mod deleted;
 pub(super) mod digest;
 pub(super) mod fencing;
 pub(super) mod floors;
@@ -254,6 +255,7 @@ impl Replica {
                 let gate = gate.as_deref();
                 self.scan::<Summary>(at, &from, &to, limit, gate).await
             }
+            Call::Skip { from, to, limit } => self.deleted(at, from, &to, limit).await,
             Call::StoreBlock(reference) => {
                 let block = payload.into_block(reference.block);
                 self.keep_block(at, reference, Some(block)).await

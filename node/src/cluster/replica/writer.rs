@@ -18,6 +18,7 @@ use super::cells::inline_is_apart;
 use super::cells::live_mut;
 use super::cells::physical;
 use super::cells::{Cells, CellsError, FLOORS, HEADS, INLINE_BODIES, PartitionEpoch};
+use super::deleted::Stretches;
 use super::sums::{Sum, Sums};
 use super::tallies::{Counted, TALLIES};
 use crate::cluster::blocks::kept::Read;
@@ -35,6 +36,8 @@ pub(crate) struct Trees {
     sums: BTreeMap<PartitionEpoch, Sums>,
     /// What their buckets hold, as far as somebody asked; nothing for those whose rows were not counted.
     pub(super) counted: BTreeMap<PartitionEpoch, Option<Counted>>,
+    /// The tombstones that listings skipped.
+    pub(super) deleted: BTreeMap<PartitionEpoch, Stretches>,
 }
 
 /// See the module.
@@ -117,6 +120,7 @@ impl<'a> Writer<'a> {
     pub(crate) fn clear(&mut self, epoch: PartitionEpoch, limit: usize) -> Result<usize, CellsError> {
         self.trees.sums.remove(&epoch);
         self.trees.counted.remove(&epoch);
+        self.trees.deleted.remove(&epoch);
         let mut removed = 0;
         for table in [TALLIES, HEADS, INLINE_BODIES, FLOORS] {
             let start = physical(table, epoch, &[]);
@@ -149,6 +153,7 @@ impl<'a> Writer<'a> {
 
     /// What is kept of a partition's epoch says nothing any more: some of its rows cannot be read.
     pub(crate) fn distrust(&mut self, epoch: PartitionEpoch) {
+        self.trees.deleted.remove(&epoch);
         self.trees.sums.remove(&epoch);
     }
 
@@ -175,6 +180,9 @@ impl<'a> Writer<'a> {
     }
 
     fn sum_up(&mut self, epoch: PartitionEpoch, key: &[u8], before: &Cell<Row>, after: &Cell<Row>, at: Position) {
+        if let Some(deleted) = self.trees.deleted.get_mut(&epoch) {
+            deleted.change(key);
+        }
         if let Some(sums) = self.trees.sums.get_mut(&epoch) {
             sums.change(key, before, after, at);
         }

@@ -187,24 +187,38 @@ fn operations_cost_what_they_must() {
 
 #[test]
 fn a_page_passes_over_what_was_deleted_in_one_round_trip() {
+    list_behind_deleted(1500, 4, 1);
+}
+
+/// Some hundred of these keys fill a message.
+#[test]
+fn many_pages_of_what_was_deleted_are_skipped() {
+    list_behind_deleted(3000, 1000, 3);
+}
+
+fn list_behind_deleted(deleted: u32, key_bytes: usize, round_trips: u128) {
     with_a_client(5, |client| async move {
         let delete = async |number: u32| {
-            let (name, condition) = (key(&format!("{number:04}")), WriteCondition::none());
+            let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
             let store = client.store();
             store
                 .delete_object(&client.origin, &client.bucket, &name, condition)
                 .await
                 .unwrap();
         };
-        join_all((0..1500).map(delete)).await;
+        join_all((0..deleted).map(delete)).await;
         client.put("last", 1, WriteCondition::none()).await;
         let scan = Scan {
             prefix: String::new(),
             from: Bound::Unbounded,
             limit: 1_000,
         };
+        let (cost, page) = client.cost(client.store().scan(&client.bucket, scan.clone())).await;
+        assert_eq!((cost, page.entries.len()), (round_trips, 1));
+        let again = format!("{:0key_bytes$}", deleted / 2);
+        client.put(&again, 1, WriteCondition::none()).await;
         let (cost, page) = client.cost(client.store().scan(&client.bucket, scan)).await;
-        assert_eq!((cost, page.entries.len()), (1, 1));
+        assert_eq!((cost, &page.entries[0].key), (round_trips, &key(&again)));
     });
 }
 

@@ -119,7 +119,7 @@ impl Rows {
                 let (block, _) = self.block.filter(|(_, of_block)| *of_block == partition)?;
                 self.about_block(block, Ask::Pull)
             }
-            Call::Scan { .. } | Call::Summarize { .. } | Call::Pull { .. } => None,
+            Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,
             Call::Digest(_) | Call::Leaves(_) | Call::Report(_) | Call::Forget(_) => None,
         }
     }
@@ -136,7 +136,7 @@ impl Rows {
             Answer::Refused(Refusal::NeedLayout(_)) => return None,
             Answer::Row { reply, .. } if is_object => Said::of(&reply),
             Answer::Row { reply, .. } => without_content(Said::of(&reply)),
-            Answer::Scanned(_) | Answer::Summaries(_) | Answer::Pulled(_) => Said::Rows,
+            Answer::Scanned(_) | Answer::Summaries(_) | Answer::Deleted(_) | Answer::Pulled(_) => Said::Rows,
             Answer::Digest { .. } | Answer::Leaves(_) | Answer::References { .. } => Said::Rows,
             Answer::Stored => Said::Kept,
             Answer::NeedData => Said::NeedData,
@@ -162,7 +162,7 @@ pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
     let envelope = decode::<Envelope>(&message.head).ok()?;
     match envelope.call {
         Call::StoreBlock(reference) | Call::ReferBlock(reference) => Some(reference),
-        Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } => None,
+        Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => None,
         Call::FetchBlock(_) | Call::Pull { .. } => None,
         Call::Digest(_) | Call::Leaves(_) | Call::PullReferences { .. } => None,
         Call::Report(_) | Call::Forget(_) | Call::FetchWithin { .. } => None,

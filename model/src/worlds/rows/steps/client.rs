@@ -143,6 +143,7 @@ impl World {
             mode: self.mode,
             keys: self.script.keys(),
             suspects: self.suspects,
+            skips: self.skips,
         };
         let sets = if self.script.is_election() {
             self.electors(view)

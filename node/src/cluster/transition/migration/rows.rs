@@ -109,9 +109,12 @@ impl<S: Scope> Syncing<'_, S> {
         match answer {
             Answer::Pulled(pulled) => protocol.on(SyncInput::Pulled(round, node, pulled)),
             Answer::Row { reply, .. } => protocol.on(SyncInput::Reply(round, node, self.coordinator.observed(reply))),
-            Answer::Refused(_) | Answer::Scanned(_) | Answer::Summaries(_) | Answer::Stored | Answer::NeedData => {
-                SyncStep::Wait
-            }
+            Answer::Refused(_)
+            | Answer::Scanned(_)
+            | Answer::Summaries(_)
+            | Answer::Deleted(_)
+            | Answer::Stored
+            | Answer::NeedData => SyncStep::Wait,
             Answer::Block | Answer::NoBlock | Answer::References { .. } => SyncStep::Wait,
             Answer::Digest { .. } | Answer::Leaves(_) => SyncStep::Wait,
             Answer::Reported(_) | Answer::Forgotten(_) | Answer::Full | Answer::Failed => SyncStep::Wait,
