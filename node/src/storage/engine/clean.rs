@@ -65,20 +65,20 @@ impl Engine {
         }
     }
 
-    /// One bounded piece of cleaning, if there is something to clean and nothing to wait for.
+    /// One bounded piece of merging the index and one of cleaning, if there is any and nothing to wait for.
     pub(crate) fn clean_step(&self) -> Step {
         if locked(&self.table).state != State::Open {
             return Step::Idle;
         }
         let mut cleaning = locked(&self.cleaning);
-        // First, for copies leave garbage in the index, which could take more room than they free.
-        match self.with_index(Index::merge_step) {
-            Ok(true) => return Step::Worked,
-            Ok(false) => {}
-            Err(_) => return Step::Idle,
-        }
+        let Ok(merged) = self.with_index(Index::merge_step) else {
+            return Step::Idle;
+        };
+        // Copies leave garbage in the index, which could take the last room before they free any.
+        let copies_wait = merged && locked(&self.table).taking != Taking::Everything;
         let next = match cleaning.clone() {
             Cleaning::Resting => Ok(self.choose()),
+            Cleaning::Copying(copying) if copies_wait && copying.segment.live() > 0 => Ok(None),
             Cleaning::Copying(copying) => self.copy(copying),
             Cleaning::Fenced { segment, fence } => self.finish(segment, fence),
         };
@@ -87,6 +87,7 @@ impl Engine {
                 *cleaning = next;
                 Step::Worked
             }
+            Ok(None) | Err(_) if merged => Step::Worked,
             // A full disk is looked at again later; every other error closed the store.
             Ok(None) | Err(_) => Step::Idle,
         }

@@ -11,7 +11,7 @@ use crate::storage::files::Files;
 use crate::storage::folder::OpenError;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
 use crate::storage::log::Place;
-use crate::storage::log::recovery::{Commit, Recovered, Scan, header_of, recover};
+use crate::storage::log::recovery::{Commit, Recovered, Scan, header_from, recover};
 use crate::sync::Ordering;
 
 /// Reads what the index lacks from the log in `folder`: what follows its checkpoint, or else everything.
@@ -51,11 +51,16 @@ type Replayed = Result<(Recovered, u64), IndexError>;
 impl Replay<'_> {
     fn resume(self) -> Result<Replayed, OpenError> {
         let Checkpoint { segment, salt, .. } = self.checkpoint;
-        match header_of(self.files, self.folder, segment)? {
-            Some(header) if header.salt == salt => self.read(Scan::From(segment)),
-            Some(_) => Ok(Err(IndexError::new("it belongs to another log"))),
-            None => Ok(Err(IndexError::new("its checkpoint is not in the log any more"))),
+        match header_from(self.files, self.folder, segment)? {
+            Some(header) if (header.segment, header.salt) == (segment, salt) => self.read(Scan::From(segment)),
+            Some(_) => Ok(Err(IndexError::new("its checkpoint is not in this log"))),
+            None => Err(self.damaged(format!("segment {segment} is missing"))),
         }
+    }
+
+    fn damaged(&self, what: String) -> OpenError {
+        let folder = self.folder.to_owned();
+        OpenError::Damaged { folder, what }
     }
 
     fn read(mut self, scan: Scan) -> Result<Replayed, OpenError> {
@@ -70,15 +75,14 @@ impl Replay<'_> {
             return Ok(Err(error));
         }
         let recovered = recovered?;
-        if recovered.last < self.checkpoint.position {
-            return Ok(Err(IndexError::new("it is newer than the log")));
+        let (last, durable) = (recovered.last, self.checkpoint.position);
+        if last < durable {
+            return Err(self.damaged(format!("it ends at commit {last}, but commit {durable} was on disk")));
         }
-        for (number, live) in self.checkpoint.live.into_iter().filter(|(_, live)| *live > 0) {
-            let segment = recovered.segments.get(&number).ok_or_else(|| OpenError::Damaged {
-                folder: folder.to_owned(),
-                what: format!("segment {number} is missing, and has rows that still count"),
-            })?;
-            segment.live.store(live, Ordering::Relaxed);
+        for (number, live) in self.checkpoint.live.iter().filter(|(_, live)| **live > 0) {
+            let missing = || self.damaged(format!("segment {number} is missing, and has rows that still count"));
+            let segment = recovered.segments.get(number).ok_or_else(missing)?;
+            segment.live.store(*live, Ordering::Relaxed);
         }
         Ok(Ok((recovered, self.rows)))
     }
@@ -91,8 +95,10 @@ impl Replay<'_> {
         // This commit may be in the page cache alone, but it proves that those before it are durable.
         if self.index.is_memtable_full() {
             let before = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
-            self.index.checkpoint(before)?;
-            while self.index.merge_step()? {}
+            // A step writes several times as much as a checkpoint. A start must not wait for a whole merge.
+            if self.index.checkpoint(before)? && self.index.merge_step()? {
+                self.index.merge_step()?;
+            }
         }
         for row in commit.rows {
             let place = Place::new(commit.segment.segment, commit.start, row.offset, row.bytes)?;

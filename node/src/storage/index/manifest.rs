@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::run::Run;
@@ -57,10 +58,14 @@ impl Index {
     pub(super) fn restore(&self) -> io::Result<()> {
         let files = self.folder.files.as_ref();
         renew_folder(files, &self.folder.path.join(FRESH_MANIFEST_FILE))?;
-        let found = self.read_manifest().unwrap_or_else(|error| {
+        let found = self.read_manifest().or_else(|error| {
+            // These say nothing about its files.
+            if let Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) = Errno::from_io_error(&error) {
+                return Err(error);
+            }
             tracing::warn!(%error, "the index cannot be used and is rebuilt");
-            None
-        });
+            Ok(None)
+        })?;
         let Some((checkpoint, runs)) = found else {
             return self.clear();
         };

@@ -39,6 +39,8 @@ use table::Folder;
 
 /// Memory that a slot takes in the memtable, beside its key and its bytes.
 const SLOT_OVERHEAD_BYTES: usize = 112;
+/// A memtable that waits for room on the disk does not grow beyond this; only a rebuild gets so far.
+const MEMTABLE_MAX_BYTES: u64 = 128 << 20;
 
 /// The index cannot go on; what it said.
 #[derive(Debug, thiserror::Error)]
@@ -163,14 +165,21 @@ impl Index {
     /// lost: the next start reads more of the log.
     pub(crate) fn checkpoint(&self, checkpoint: Checkpoint) -> Result<bool, IndexError> {
         let free = self.folder.files.free_bytes(&self.folder.path)?;
-        if free < self.sizes.least_free_bytes + self.layers().memtable_bytes as u64 {
+        let bytes = self.layers().memtable_bytes as u64;
+        let may_wait = bytes < MEMTABLE_MAX_BYTES;
+        if may_wait && free < self.sizes.least_free_bytes + bytes {
             return Ok(false);
         }
-        unless_full(self.add_run(checkpoint, |writer| {
+        let added = self.add_run(checkpoint, |writer| {
             let layers = self.layers();
             let mut slots = layers.memtable.iter();
             Ok(slots.try_for_each(|(key, slot)| writer.add(key, Slot(slot)))?)
-        }))
+        });
+        if may_wait {
+            unless_full(added)
+        } else {
+            added.map(|()| true)
+        }
     }
 
     /// Fills an empty index with entries in the order of their keys, which are everything up to the checkpoint.

@@ -73,13 +73,13 @@ pub(crate) struct Commit {
 
 pub(crate) type Visitor<'a> = dyn FnMut(Commit) -> Result<(), OpenError> + 'a;
 
-/// The header of a segment, if there is such a segment.
-pub(crate) fn header_of(files: &dyn Files, folder: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
+/// The header of this segment, or of the oldest one if it was cleaned away; nothing where the chain ends before it.
+pub(crate) fn header_from(files: &dyn Files, folder: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
     let reader = Reader { files, folder };
-    if reader.io(files.size(&segment_path(folder, segment)))?.is_none() {
+    let Some(number) = reader.chain()?.into_iter().find(|number| *number >= segment) else {
         return Ok(None);
-    }
-    Ok(reader.open(segment, false)?.map(|segment| segment.header))
+    };
+    Ok(reader.open(number, false)?.map(|segment| segment.header))
 }
 
 /// Reads the chain in `folder` and shows every row read to `visit`. Nothing may be appended before [`secure_end`].

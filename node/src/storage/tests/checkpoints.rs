@@ -62,16 +62,16 @@ fn a_flipped_bit_in_the_index_costs_a_restart_at_most() {
 }
 
 #[test]
-fn an_index_that_is_newer_than_its_log_is_rebuilt() {
-    let (older, newer) = (holding(10, 20), holding(30, 20));
-    for path in newer.files(Path::new("/index")) {
-        replace_file(&older, &path, &content(&newer, &path)).unwrap();
+fn a_log_that_ends_before_its_checkpoint_is_refused_until_the_index_is_removed() {
+    for rows_before in [30, 300] {
+        let (older, newer) = (holding(10, 20), holding(rows_before, 20));
+        for path in newer.files(Path::new("/index")) {
+            replace_file(&older, &path, &content(&newer, &path)).unwrap();
+        }
+        assert!(matches!(open_engine(&older, small()), Err(OpenError::Damaged { .. })));
+        older.remove(Path::new("/index/manifest")).unwrap();
+        assert_eq!(rows(&open_engine(&older, small()).unwrap().0).len(), 10);
     }
-    let (engine, opened) = open_engine(&older, small()).unwrap();
-    assert_eq!(
-        (opened.index, rows(&engine).len()),
-        (IndexStart::Rebuilt { rows: 10 }, 10)
-    );
 }
 
 #[test]

@@ -67,8 +67,7 @@ impl Run {
                 self.answer();
             }
             6 => drop(self.engine.settle_step()),
-            // The first may merge runs of the index.
-            _ => drop([self.engine.clean_step(), self.engine.clean_step()]),
+            _ => drop(self.engine.clean_step()),
         }
     }
 
