@@ -91,18 +91,30 @@ impl Coordinator {
 
     async fn skip(&self, span: &Span, limit: u64) -> SkipStep<RowKey> {
         let place = self.place(&span.placement);
+        // The others may be no majority, and a node that is down would be waited for.
+        if !place
+            .sets
+            .members()
+            .iter()
+            .all(|node| self.calls.speaks(*node, SINCE_SKIPS))
+        {
+            return SkipStep::Wait;
+        }
         let mut skip = Skip::<_, NodeRules>::new(place.sets.clone());
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
-            if self.calls.speaks(node, SINCE_SKIPS) {
-                let (from, to) = (span.from.clone(), span.to.clone());
-                let envelope = place.envelope(Call::Skip { from, to, limit });
-                let answered = self.call(node, Lane::Control, envelope, Payload::Nothing);
-                calls.push(async move { (node, answered.await.0) });
-            }
+            let (from, to) = (span.from.clone(), span.to.clone());
+            let envelope = place.envelope(Call::Skip { from, to, limit });
+            let answered = self.call(node, Lane::Control, envelope, Payload::Nothing);
+            calls.push(async move { (node, answered.await.0) });
         }
         while let Some((node, answer)) = calls.next().await {
-            let Answer::Deleted(deleted) = answer else { continue };
+            let Answer::Deleted(deleted) = answer else {
+                match self.moved(&place) {
+                    Some(_) => break,
+                    None => continue,
+                }
+            };
             let step = skip.on((node, deleted));
             if step != SkipStep::Wait {
                 return step;
