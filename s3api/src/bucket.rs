@@ -111,7 +111,7 @@ pub enum Caller {
 }
 
 /// What `caller` may do in `bucket`: the owner everything, other keys what they were granted, anonymous callers nothing. Objects
-/// of public buckets may be read besides ([`may_get`]).
+/// of public buckets may be read besides ([`BucketInfo::is_public`]).
 pub fn access(caller: &Caller, bucket: &BucketInfo) -> Access {
     match caller {
         Caller::Anonymous => Access::None,

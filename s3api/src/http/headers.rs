@@ -128,7 +128,7 @@ pub(crate) fn checksum_kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>,
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
+    use super::{Code, Etag, EtagSet, HeaderMap, checksum, content_md5, etags};
     use hyper::header::HeaderValue;
 
     pub(crate) fn headers(list: &[(&'static str, &str)]) -> HeaderMap {

@@ -3,7 +3,7 @@
 //! A counterexample that the model saved is a list of steps: which replica handles which request, which answer is heard,
 //! which client gives up. [`play`] lets whole nodes take the same steps in the same order. Each operation of the script
 //! is asked of a node of its own that holds nothing, whose clock stands where the model has it; all messages about the
-//! scenario's rows wait on a [`Stage`] until a step calls for them.
+//! scenario's rows wait on a [`Stage`](super::stage::Stage) until a step calls for them.
 //!
 //! After each step the nodes are compared with the model: what was asked, what was answered, who was told what. Where
 //! they differ, they have *parted*, which is what sound nodes must do at some step of a mutant's counterexample. Then
