@@ -8,7 +8,7 @@
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark reports to whoever runs it, and may stop"
+    reason = "a benchmark reports to its user, and may stop"
 )]
 
 use std::process::Command;

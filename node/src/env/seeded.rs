@@ -129,8 +129,8 @@ mod chosen {
     }
 
     /// Is this guard left out?
-    pub(crate) fn lacks(slip: NodeFlaw) -> bool {
-        chosen() == Some(Bug::NodeFlaw(slip))
+    pub(crate) fn lacks(flaw: NodeFlaw) -> bool {
+        chosen() == Some(Bug::NodeFlaw(flaw))
     }
 
     /// Says which bug there is.

@@ -213,8 +213,8 @@ impl Observer {
                           A new node has to take its place: `trellis node replace --help`\n";
             return Health::Unwell(reason.to_owned());
         }
-        if let Some(out) = self.layouts().out() {
-            return Health::Unwell(format!("{out}\n"));
+        if let Some(fenced) = self.layouts().fenced() {
+            return Health::Unwell(format!("{fenced}\n"));
         }
         let lack = self
             .lack(&self.inner.seen.mesh.status())

@@ -59,7 +59,7 @@ impl Calls {
         payload: Payload,
     ) -> Boxed<'static, Answered> {
         let is_refused = self.replica.standing().is_some_and(Standing::is_refused);
-        if is_refused || self.layouts().now().out().is_some() {
+        if is_refused || self.layouts().now().fenced().is_some() {
             // Nothing would break through the others alone. But its clients shall go where they are served, and be seen to.
             return Box::pin(std::future::ready((Answer::Failed, Bytes::new())));
         }

@@ -53,7 +53,7 @@ impl fmt::Display for Fenced {
 
 impl Known {
     /// Why this node must not serve, if so.
-    pub fn out(&self) -> Option<Fenced> {
+    pub fn fenced(&self) -> Option<Fenced> {
         let is_lost = |layout: &&Layout| {
             let forced = layout.forced.as_ref();
             forced.is_some_and(|forced| forced.lost.contains(&self.peer.me))
@@ -100,8 +100,8 @@ impl Known {
         let (version, epoch) = (layout.version.0, forced.epoch.0);
         let (lost, doubtful, gone) = (forced.lost.len(), forced.doubtful.len(), forced.gone.len());
         tracing::warn!(version, epoch, lost, doubtful, gone, "a layout was forced");
-        if let Some(out) = self.out() {
-            tracing::error!("{out}");
+        if let Some(fenced) = self.fenced() {
+            tracing::error!("{fenced}");
         }
     }
 }

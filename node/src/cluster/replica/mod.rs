@@ -186,7 +186,7 @@ impl Replica {
 
     /// Answers a request of this very node.
     pub(crate) async fn answer_here(&self, envelope: Envelope, payload: Payload) -> Answered {
-        if self.layouts.now().out().is_some() {
+        if self.layouts.now().fenced().is_some() {
             return (Answer::Failed, Bytes::new());
         }
         match &self.standing {

@@ -31,7 +31,7 @@ impl Replica {
             None => true,
         };
         let known = self.layouts.now();
-        if !is_welcome || known.out().is_some() || known.is_lost(from) {
+        if !is_welcome || known.fenced().is_some() || known.is_lost(from) {
             return Message {
                 head: encode(&Answer::Failed),
                 body: Bytes::new(),

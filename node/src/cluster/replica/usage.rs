@@ -127,7 +127,7 @@ impl Calls {
             Some(standing) => !Standing::is_refused(standing) && standing.is_welcome().await,
             None => true,
         };
-        match is_welcome && self.layouts().now().out().is_none() {
+        match is_welcome && self.layouts().now().fenced().is_none() {
             true => self.replica.tell_usage(&question).await,
             false => Answers::new(),
         }

@@ -154,19 +154,19 @@ fn nothing_is_forgotten_while_a_replica_is_down_and_it_is_told_when_it_is_back()
         three.delete(0, "deleted").await.unwrap();
         simulation.sleep(10 * AGE).await;
         assert!((0..2).all(|at| three.objects(at).len() == 2));
-        let forgetter = |three: &Sites| {
+        let tombstone_gc = |three: &Sites| {
             let workers = three.sites[0].coordinator.workers();
             workers
                 .into_iter()
                 .find(|report| report.worker == Worker::TombstoneGc)
                 .unwrap()
         };
-        assert_eq!(forgetter(&three).state, WorkerState::Paused);
+        assert_eq!(tombstone_gc(&three).state, WorkerState::Paused);
         let rows = three.sites[2].left.rows.clone();
         three.restart(2, rows);
         simulation.sleep(FORGOTTEN).await;
         assert!((0..3).all(|at| three.objects(at).len() == 1));
-        assert_eq!(forgetter(&three).paused, None);
+        assert_eq!(tombstone_gc(&three).paused, None);
         for at in 0..3 {
             assert!(three.is_absent(at, "deleted").await);
             assert_eq!(three.get(at, "kept").await.unwrap(), body);

@@ -161,12 +161,12 @@ fn site(world: &World, node: SimulatedNode, member: &Member, left: Left) -> Site
     let movers = Movers::new(coordinator.clone(), Arc::new(store.clone()));
     let repairer = Repairer::new(coordinator.clone(), &movers);
     let scrubber = Scrubber::new(coordinator.clone());
-    let forgetter = TombstoneGc::new(coordinator.clone());
+    let tombstone_gc = TombstoneGc::new(coordinator.clone());
     let spawn = |name, task| env.spawner.spawn(name, task);
     spawn("movers", Box::pin(movers.run()));
     spawn("repairer", Box::pin(repairer.run()));
     spawn("scrubber", Box::pin(scrubber.run()));
-    spawn("forgetter", Box::pin(forgetter.run()));
+    spawn("forgetter", Box::pin(tombstone_gc.run()));
     spawn("gossip", Box::pin(coordinator.clone().gossip()));
     Site {
         node,

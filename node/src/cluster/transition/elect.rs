@@ -68,8 +68,8 @@ impl Coordinator {
             .timeout(EXCHANGE_PATIENCE, self.calls.exchange_with_all())
             .await;
         let known = self.layouts().now();
-        if let Some(out) = known.out() {
-            return Err(ElectError::Fenced(out));
+        if let Some(fenced) = known.fenced() {
+            return Err(ElectError::Fenced(fenced));
         }
         let knowledge = &known.peer.knowledge;
         fit::<NodeRules>(knowledge, &next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;
@@ -105,8 +105,8 @@ impl Coordinator {
     /// What is known now, if this layout may be forced after it, at no more than the cost that it names.
     fn known_to_force(&self, next: &Layout, forced: &Forced) -> Result<Arc<Known>, ElectError> {
         let known = self.layouts().now();
-        if let Some(out) = known.out() {
-            return Err(ElectError::Fenced(out));
+        if let Some(fenced) = known.fenced() {
+            return Err(ElectError::Fenced(fenced));
         }
         let knowledge = &known.peer.knowledge;
         fit::<NodeRules>(knowledge, next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;

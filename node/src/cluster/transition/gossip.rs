@@ -191,8 +191,8 @@ impl Layouts {
         }
         let ours = known.decree.epoch;
         self.give_way(Overruled { version, ours, theirs });
-        if let Some(out) = self.now().out() {
-            tracing::error!("{out}");
+        if let Some(fenced) = self.now().fenced() {
+            tracing::error!("{fenced}");
         }
     }
 
@@ -285,7 +285,7 @@ impl Replica {
             .knowledge
             .newest()
             .is_some_and(|newest| newest.member(known.peer.me).is_some());
-        if !is_trusted || !is_elector || known.out().is_some() {
+        if !is_trusted || !is_elector || known.fenced().is_some() {
             return Ok(Response::Nothing);
         }
         let (reply, position) = layouts.serve_election(version, request)?;

@@ -31,7 +31,7 @@ pub struct MemoryDisk(Arc<Mutex<Contents>>);
 struct Contents {
     files: SimDisk,
     sizes: RowsConfig,
-    /// The rows on disk, for whoever looks behind the back of the store.
+    /// The rows on disk, for tests that look behind the back of the store.
     durable: BTreeMap<Bytes, Bytes>,
     process: Option<Arc<Process>>,
 }

@@ -1,7 +1,7 @@
 //! A disk that writes down every step, and can tell what may be left of them when the power goes.
 //!
 //! Model: what a file's `sync_data` covered is there, and names that their folder's `sync_folder` covered. Of the rest,
-//! anything may be there or not, as `power_loss` draws it. Bits may rot, which whoever reads them sees, until something else
+//! anything may be there or not, as `power_loss` draws it. Bits may rot, which every read sees, until something else
 //! is written there.
 //!
 //! Reads are answered from a cache, as Linux does, and it outlives the process. After a failed sync it shows what is not on
@@ -198,7 +198,7 @@ impl SimDisk {
         self.inner().in_use()
     }
 
-    /// Whoever reads this bit finds another one.
+    /// A read of this bit finds another one.
     pub(crate) fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(path)?;

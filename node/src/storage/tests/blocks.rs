@@ -327,7 +327,7 @@ fn what_a_crash_left_half_written_is_removed() {
     );
     let kept = fs::read_dir(subject.home.path().join("blocks/damaged")).unwrap();
     let kept: Vec<_> = kept.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect();
-    assert_eq!(kept, [b"cut"], "and kept for whoever wants to know why");
+    assert_eq!(kept, [b"cut"], "and kept for an operator who wants to know why");
 }
 
 #[derive(Debug, Clone)]

@@ -332,7 +332,7 @@ fn a_segment_that_rots_is_not_cleaned_away() {
         assert_eq!(
             disk.size(path).unwrap().is_some(),
             rots,
-            "the segment is kept for whoever wants to rescue it"
+            "the segment is kept for an operator who wants to rescue it"
         );
         assert_eq!(matches!(engine.get(b"rewritten"), Err(RowsError::Closed(_))), rots);
     }

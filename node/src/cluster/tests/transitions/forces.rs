@@ -50,8 +50,8 @@ impl Sites {
         self.sites[at].coordinator.force(&next).await
     }
 
-    fn out(&self, at: usize) -> Option<Fenced> {
-        self.sites[at].coordinator.layouts().now().out()
+    fn fenced(&self, at: usize) -> Option<Fenced> {
+        self.sites[at].coordinator.layouts().now().fenced()
     }
 
     /// Nothing gets from one node to the other, nor back.
@@ -108,10 +108,10 @@ fn one_of_three_goes_on_alone_with_what_it_has() {
         // One of the lost comes back.
         sites.restart_as_it_was(1);
         simulation.sleep(A_WHILE).await;
-        assert_eq!(sites.out(1), Some(Fenced::Lost(LayoutVersion(2), Epoch(1))));
+        assert_eq!(sites.fenced(1), Some(Fenced::Lost(LayoutVersion(2), Epoch(1))));
         assert!(sites.get(1, "object").await.is_err());
         assert!(sites.put(1, "object", &new).await.is_err());
-        assert_eq!(sites.out(0), None);
+        assert_eq!(sites.fenced(0), None);
         assert_eq!(sites.get(0, "object").await.unwrap(), large);
         let back = sites.sites[0].coordinator.elect(sites.next(0, &[1, 2])).await;
         assert!(matches!(back, Err(ElectError::Unfit(_))), "it is lost for good");
@@ -190,7 +190,7 @@ fn where_most_electors_are_left_a_force_and_an_apply_come_to_one_layout() {
         simulation.sleep(A_WHILE).await;
         let newest = |at: usize| sites.sites[at].coordinator.layouts().knowledge().newest().cloned();
         for at in 0..4 {
-            assert_eq!(sites.out(at), None);
+            assert_eq!(sites.fenced(at), None);
             assert_eq!(newest(at), newest(0));
             assert_eq!(sites.get(at, "object").await.unwrap(), body);
         }
@@ -244,7 +244,7 @@ fn a_force_after_an_election_that_did_not_end_decrees_nothing_beside_it() {
         assert_eq!(sites.force(2, 1, &[0, 1], &[3, 4]).await.unwrap(), Elected::Won);
         sites.until_moved(&simulation, 2).await;
         for at in 2..5 {
-            assert_eq!(sites.out(at), None);
+            assert_eq!(sites.fenced(at), None);
             assert_eq!(sites.get(at, "object").await.unwrap(), body);
         }
     });
@@ -285,7 +285,7 @@ fn who_does_not_reach_the_electors_that_are_left_forces_nothing() {
         sites.world.network.heal();
         simulation.sleep(A_WHILE).await;
         for at in 0..3 {
-            assert_eq!(sites.out(at), None);
+            assert_eq!(sites.fenced(at), None);
             let known = sites.sites[at].coordinator.layouts().now();
             assert_eq!(
                 (known.newest(), known.peer.knowledge.epoch()),
@@ -342,10 +342,10 @@ fn of_two_forces_with_one_epoch_all_follow_the_same() {
         }
         sites.world.network.heal();
         simulation.sleep(A_WHILE).await;
-        let out = [sites.out(0), sites.out(1)];
-        assert_eq!(out.iter().flatten().count(), 1, "{out:?}");
-        let (stays, goes) = if out[0].is_none() { (0, 1) } else { (1, 0) };
-        let reason = sites.out(goes).unwrap().to_string();
+        let fenced = [sites.fenced(0), sites.fenced(1)];
+        assert_eq!(fenced.iter().flatten().count(), 1, "{fenced:?}");
+        let (stays, goes) = if fenced[0].is_none() { (0, 1) } else { (1, 0) };
+        let reason = sites.fenced(goes).unwrap().to_string();
         assert!(reason.contains("of the same epoch 5"), "{reason}");
         assert!(sites.get(goes, "object").await.is_err());
         assert_eq!(sites.get(stays, "object").await.unwrap(), Bytes::from_static(b"forced"));
@@ -380,14 +380,14 @@ fn who_is_forced_out_by_mistake_gives_way_to_the_higher_epoch() {
         sites.world.network.heal();
         simulation.sleep(A_WHILE).await;
         for at in 1..4 {
-            let Some(Fenced::Overruled(overruled)) = sites.out(at) else {
+            let Some(Fenced::Overruled(overruled)) = sites.fenced(at) else {
                 panic!("{at} goes on");
             };
             let Overruled { version, ours, theirs } = overruled;
             assert_eq!((version, ours, theirs.epoch), (LayoutVersion(2), Epoch(0), Epoch(1)));
             assert!(sites.get(at, "object").await.is_err());
         }
-        assert_eq!(sites.out(0), None);
+        assert_eq!(sites.fenced(0), None);
         assert_eq!(sites.get(0, "object").await.unwrap(), Bytes::from_static(b"forced"));
     });
 }
