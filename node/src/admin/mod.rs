@@ -15,7 +15,6 @@ pub mod console;
 #[cfg(test)]
 pub(crate) mod encodings;
 pub mod layout;
-mod names;
 mod port;
 mod refusal;
 mod socket;
@@ -29,7 +28,6 @@ pub use api::secrets::NewSecret;
 pub use api::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
 pub use api::{AdminServer, serve};
 pub use client::{Client, ClientError};
-pub(crate) use names::{called, names};
 pub(crate) use port::AdminPages;
 pub use refusal::Refused;
 pub use socket::{SOCKET_FILE, SocketError};
@@ -38,6 +36,7 @@ pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState}
 pub use status::no_role::NoRole;
 pub use status::no_role::tell_removal;
 pub use status::nodes::elsewhere;
+pub(crate) use status::nodes::{called, names};
 pub use status::observer::{MeasuredFolders, Observer, Seen};
 pub use status::odd::{Odd, Shared};
 pub use status::uploads::UploadsStatus;

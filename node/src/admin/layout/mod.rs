@@ -22,8 +22,8 @@ use hyper::StatusCode;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
 
-use super::names::called;
 use super::refusal::{Refused, refused};
+use super::status::nodes::called;
 use super::status::observer::Observer;
 use super::status::transition::{active, roles};
 use crate::cluster::plan::Planned;
