@@ -21,15 +21,16 @@ mod sled_index;
 #[cfg(test)]
 mod tests;
 
-pub use blocks::files::{BlockFiles, BlockSetup, DiskWatch};
 pub use blocks::packing::{BlocksConfig, COMPRESSION_LEVEL_MAX, Compression};
 pub use blocks::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
 pub use disk_rows::DiskRows;
+pub use disks::block_files::{BlockFiles, BlockSetup, DiskWatch};
 pub(crate) use disks::check_block_folders;
 pub(crate) use disks::mounts::is_where_the_machine_has_it;
-pub use disks::{BlockFolderConfig, BlockFolderError, FolderId, FolderSeen, FolderState, Losing, give_up};
+pub use disks::{BlockFolderConfig, FolderSeen, FolderState, Losing, give_up};
 pub use engine::{BATCH_MAX_BYTES, IndexStart, Opened, RowsConfig};
 pub(crate) use engine::{Looked, look as look_at_rows};
+pub use folder::block_folders::{BlockFolderError, FolderId};
 pub use folder::{DataFolder, FOLDER_FORMAT, OpenError};
 pub(crate) use folder::{check_format as check_folder_format, is_locked};
 pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};

@@ -1,10 +1,8 @@
 //! The block store of one node: immutable blocks named by their content.
 
-pub(super) mod files;
 pub(super) mod folder;
-mod naming;
+pub(super) mod naming;
 pub(crate) mod packing;
-pub(super) mod pool;
 
 use std::ops::Range;
 use std::path::PathBuf;

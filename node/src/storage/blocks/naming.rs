@@ -35,7 +35,7 @@ fn name(hash: &Hash) -> BlockName {
 }
 
 /// Threads that name blocks. Dropping it waits for them.
-pub(super) struct Namer {
+pub(crate) struct Namer {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -60,7 +60,7 @@ struct Job {
 
 impl Namer {
     /// Half of the processors name blocks at most. With more threads, each would find less that waits.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let start = |_| {
             let shared = shared.clone();
@@ -75,7 +75,7 @@ impl Namer {
     }
 
     /// Has these data named.
-    pub(super) fn name(&self, data: Bytes, urgency: Urgency) -> oneshot::Receiver<Block> {
+    pub(crate) fn name(&self, data: Bytes, urgency: Urgency) -> oneshot::Receiver<Block> {
         let (named, receiver) = oneshot::channel();
         self.shared.unnamed().blocks.push_back(Job { data, urgency, named });
         self.shared.changed.notify_all();

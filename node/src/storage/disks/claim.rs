@@ -9,7 +9,6 @@
 //! disk of the data folder, what is missing there was deleted: it gets its marker again, and its blocks from other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,17 +16,15 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use trellis_s3api::object::{hex, unhex};
 
-use super::error::BlockFolderError;
 use super::rooted::RootedFiles;
 use crate::env::Random;
 use crate::size::Capacity;
 use crate::storage::blocks::folder::BlockFolder;
 use crate::storage::blocks::packing::{BlocksConfig, Packing};
 use crate::storage::files::{Files, RealFiles, parent, read_file, replace_file};
+use crate::storage::folder::block_folders::{BlockFolderError, FolderId, MARKER_FILE};
 
-pub(super) const MARKER_FILE: &str = "block-folder.json";
 /// What [`replace_file`](crate::storage::files::replace_file) writes before it is the marker.
 const FRESH_MARKER_FILE: &str = "block-folder.new";
 const RECORD_FILE: &str = "block-folders.json";
@@ -35,11 +32,6 @@ const RECORD_FILE: &str = "block-folders.json";
 pub(crate) const DEFAULT_FOLDER: &str = "blocks";
 /// What a new file system has in it.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
-
-/// The identity of a block folder, minted when it is first taken into use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct FolderId(pub [u8; 16]);
 
 /// A block folder as the configuration names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -398,26 +390,6 @@ fn absolute(path: &Path) -> Result<PathBuf, BlockFolderError> {
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BlockFolderError {
     let path = path.to_owned();
     move |error| BlockFolderError::Io { path, error }
-}
-
-impl fmt::Display for FolderId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
-    }
-}
-
-impl From<FolderId> for String {
-    fn from(id: FolderId) -> String {
-        id.to_string()
-    }
-}
-
-impl TryFrom<String> for FolderId {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        unhex(&text).map(FolderId).ok_or("an id has 32 hexadecimal digits")
-    }
 }
 
 #[cfg(test)]

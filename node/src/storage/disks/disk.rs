@@ -5,21 +5,20 @@
 //! After failed reads it must have been gone in between: what the kernel keeps of a file system that met errors is not to
 //! be trusted, and only a new mount forgets it. The same goes for writing to a folder that closed itself.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
+use super::block_files::BlockSetup;
 use super::claim::{Claimed, Home, LOST_AND_FOUND, read_marker};
-use super::error::BlockFolderError;
 use super::order::Entrant;
 use crate::storage::OpenError;
-use crate::storage::blocks::files::BlockSetup;
 use crate::storage::blocks::folder::BlockFolder;
 use crate::storage::blocks::packing::Packing;
 use crate::storage::files::Files;
+use crate::storage::folder::block_folders::BlockFolderError;
 
 /// Blocks that could not be read, with none between them that could, after which a disk counts as dead.
 const UNREADABLE_MAX: usize = 8;

@@ -8,11 +8,12 @@
 //! Everything here blocks; [`super::BlockFiles`] calls it from a pool. Of one block, puts, removals and settlings come one
 //! after the other: the keeper of the node's blocks holds the block's lock.
 
+pub(super) mod block_files;
 pub(crate) mod claim;
 mod disk;
-mod error;
 pub(super) mod mounts;
 mod order;
+pub(super) mod pool;
 pub(super) mod rooted;
 
 use std::collections::BTreeSet;
@@ -23,19 +24,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::blocks::files::BlockSetup;
 use super::blocks::folder::BlockFolder;
 use super::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
 use super::files::Files;
 use super::folder::OpenError;
 use crate::env::Random;
-pub(crate) use claim::check as check_block_folders;
-pub use claim::{BlockFolderConfig, FolderId, Losing, give_up};
+use block_files::BlockSetup;
 use disk::{Disk, Look, OpenFiles};
-pub use disk::{FolderSeen, FolderState};
-pub use error::BlockFolderError;
 use order::{Entrant, order};
 use rooted::RootedFiles;
+
+pub(crate) use claim::check as check_block_folders;
+pub use claim::{BlockFolderConfig, Losing, give_up};
+pub use disk::{FolderSeen, FolderState};
 
 /// See the module.
 pub(super) struct Disks {

@@ -4,8 +4,8 @@
 //! chances. The best number wins, the others follow in order for when a disk is full or away. A disk that joins takes
 //! from each of the others what it wins and nothing else moves; of one that goes, only what it had moves.
 
-use super::claim::FolderId;
 use crate::storage::BlockName;
+use crate::storage::folder::block_folders::FolderId;
 
 /// A disk, as far as its chances are concerned.
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use super::disks::{Scene, block, is_here, put_all, settle_all, walk};
 use crate::size::Capacity;
-use crate::storage::disks::{BlockFolderError, Losing, give_up};
+use crate::storage::disks::{Losing, give_up};
+use crate::storage::folder::block_folders::BlockFolderError;
 use crate::storage::{BlockFolderConfig, OpenError};
 
 #[test]

@@ -1,10 +1,9 @@
 //! Several disks, and what becomes of them while a node runs: they fill up, fail, go away, and come back.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::{fs, io};
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -13,8 +12,9 @@ use super::Seeded;
 use super::faulty::{Faults, Faulty};
 use crate::size::Capacity;
 use crate::storage::disks::rooted::RootedFiles;
-use crate::storage::disks::{BlockFolderError, Disks, FolderState};
+use crate::storage::disks::{Disks, FolderState};
 use crate::storage::files::Files;
+use crate::storage::folder::block_folders::BlockFolderError;
 use crate::storage::{Block, BlockFolderConfig, BlockName, BlockSetup, BlocksError, OpenError};
 
 const NODE: [u8; 16] = [7; 16];

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::naming::Namer;
-use super::packing::BlocksConfig;
 use super::pool::Pool;
-use super::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
+use super::{BlockFolderConfig, Disks, FolderSeen};
 use crate::env::{Boxed, Random};
-use crate::storage::disks::{BlockFolderConfig, Disks, FolderSeen};
+use crate::storage::blocks::naming::Namer;
+use crate::storage::blocks::packing::BlocksConfig;
+use crate::storage::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
 use crate::storage::folder::{DataFolder, OpenError};
 
 /// Threads that read, for each disk; reads never queue behind writes, which wait for the disk.

@@ -1,9 +1,11 @@
-//! Why a node does not start with the block folders that it finds.
+//! What identifies a block folder, and why a node does not start with those that it finds.
 
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
-use super::claim::{FolderId, MARKER_FILE};
+use serde::{Deserialize, Serialize};
+use trellis_s3api::object::{hex, unhex};
+
 use crate::advice::advice;
 use crate::size::NotMeant;
 
@@ -119,4 +121,31 @@ pub enum BlockFolderError {
         /// What it said.
         error: io::Error,
     },
+}
+
+pub(crate) const MARKER_FILE: &str = "block-folder.json";
+
+/// The identity of a block folder, minted when it is first taken into use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct FolderId(pub [u8; 16]);
+
+impl fmt::Display for FolderId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex(&self.0))
+    }
+}
+
+impl From<FolderId> for String {
+    fn from(id: FolderId) -> String {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for FolderId {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        unhex(&text).map(FolderId).ok_or("an id has 32 hexadecimal digits")
+    }
 }

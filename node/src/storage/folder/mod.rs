@@ -1,15 +1,17 @@
 //! The data folder: one process at a time, and of a format that this program knows.
 
+pub(super) mod block_folders;
+
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::stat;
 
-use super::disks::BlockFolderError;
 use super::files::{Files, RealFiles, read_file, renew_folder, replace_file};
 use crate::advice::advice;
 use crate::env::ownership::{create_folders, follow};
+use block_folders::BlockFolderError;
 
 /// The newest format of the data folder. What each brought, and how to make another one: `docs/formats.md`. A folder gets it when
 /// the first row comes that needs it ([`enter_format`]); until then older programs can go on with the folder.
