@@ -14,7 +14,10 @@ const LONG_FILES: [(&str, &str); 0] = [];
 /// (`node/src/testing/fuzzing/choices.rs`), and it would not miss such a field.
 const UNWRITTEN: [(&str, &str); 4] = [
     ("node/src/admin/refusal.rs", "the answer itself has the status"),
-    ("node/src/cluster/limits.rs", "the size of parts is in no configuration"),
+    (
+        "node/src/cluster/common/limits.rs",
+        "the size of parts is in no configuration",
+    ),
     (
         "s3api/src/store/multipart.rs",
         "how a part is encrypted is told when it was just stored",

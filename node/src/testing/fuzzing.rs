@@ -19,8 +19,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_spec::peer::{Answer, Envelope};
 
-pub use choices::Choices;
-
 use crate::cli::Cli;
 use crate::cluster::anti_entropy::scrub_log::ScrubLog;
 use crate::cluster::peers::logs::{self, Greeting};
@@ -40,6 +38,8 @@ use crate::storage::log::format::{
     GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader, decode_payload, encode_batch,
 };
 use crate::storage::{BLOCK_MAX_BYTES, Change};
+
+pub use choices::Choices;
 
 impl Choices {
     /// A node.

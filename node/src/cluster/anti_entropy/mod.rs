@@ -1,17 +1,13 @@
 //! Anti-entropy: sees to it that this node holds what it should, and says how far that is known.
 //!
 //! Round after round, each partition is compared with what the other replicas hold ([`self::comparison`]), several at a
-//! time, and those first of which something is known to be missing ([`self::due`]). Leaves that differ are synced from a
-//! majority of the partition's own replicas, by the very protocol by which a new owner syncs all of it
+//! time, and those first of which something is known to be missing ([`super::inventory::due`]). Leaves that differ
+//! are synced from a majority of the partition's own replicas, by the very protocol by which a new owner syncs all of it
 //! ([`super::transition::migration`]): rows in flight are settled, never joined.
 //!
-//! What is known of it is kept as [`Evidence`](evidence::Evidence).
+//! What is known of it is kept as [`Evidence`](super::Evidence).
 
 pub(super) mod comparison;
-pub(super) mod contact;
-pub(super) mod copies;
-pub(super) mod due;
-pub(super) mod evidence;
 pub(super) mod scrub;
 pub(crate) mod scrub_log;
 
@@ -26,14 +22,14 @@ use trellis_spec::quorum::NodeId;
 
 use super::coordinator::Coordinator;
 use super::coordinator::place::Spread;
+use super::inventory::contact::Absence;
+use super::inventory::copies::Seen;
+use super::inventory::due::Occasion;
+use super::inventory::evidence::{Repairs, mine};
+use super::inventory::workers::{Worker, WorkerReport, WorkerState};
 use super::peers::standing::as_us;
 use super::replica::Replica;
 use super::transition::migration::{Interrupted, Movers};
-use super::workers::{Worker, WorkerReport, WorkerState};
-use contact::Absence;
-use copies::Seen;
-use due::Occasion;
-use evidence::{Repairs, mine};
 
 /// How long after a look that did not find a partition whole the next one follows.
 const RETRY: Duration = Duration::from_secs(5);

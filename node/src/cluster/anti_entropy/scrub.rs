@@ -13,15 +13,15 @@ use std::time::Duration;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, Placement};
 
-use super::evidence::Repairs;
 use super::scrub_log::{PassSoFar, ScrubLog};
 use crate::cluster::blocks::keeper::Keeper;
-use crate::cluster::blocks::kept::Read;
+use crate::cluster::common::amount::Amount;
+use crate::cluster::common::kept::Read;
+use crate::cluster::common::keyspace::CellsError;
 use crate::cluster::coordinator::Coordinator;
-use crate::cluster::health::amount::Amount;
-use crate::cluster::replica::cells::CellsError;
+use crate::cluster::inventory::evidence::Repairs;
+use crate::cluster::inventory::workers::Worker;
 use crate::cluster::replica::digest::BETWEEN_STEPS;
-use crate::cluster::workers::Worker;
 use crate::storage::{BlockNames, BlocksError};
 
 /// All rows are read as often as all blocks, and once in this time at least.

@@ -4,13 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_spec::row::BlockName;
 
+use crate::cluster::common::keyspace::{CellsError, SCRUB};
 use crate::cluster::replica::Replica;
-use crate::cluster::replica::cells::CellsError;
 use crate::cluster::wire::{decode, encode};
 use crate::storage::{Change, Room};
-
-/// Its only row in the row store.
-pub(crate) const SCRUB: &[u8] = b"s";
 
 /// What is remembered. Times are microseconds by this node's clock.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,18 +18,18 @@ use trellis_spec::peer::Answer;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
 
-pub(crate) use error::KeeperError;
-
 use super::doubts::Doubts;
 use super::presence::{LocalCopy, LocalReference};
 use super::references::{Marked, References};
-use crate::cluster::coordinator::turns::Turns;
-use crate::cluster::coordinator::watched;
-use crate::cluster::replica::cells::CellsError;
-use crate::cluster::replica::room::LastBlock;
+use super::watched;
+use crate::cluster::common::keyspace::CellsError;
+use crate::cluster::common::turns::Turns;
 use crate::env::Env;
 use crate::storage::{Block, BlockNames, Blocks, BlocksError, Rows};
 use crate::trace::Recorder;
+use room::LastBlock;
+
+pub(crate) use error::KeeperError;
 
 /// What comes of a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

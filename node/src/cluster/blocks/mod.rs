@@ -2,6 +2,6 @@
 
 pub(super) mod doubts;
 pub(super) mod keeper;
-pub(super) mod kept;
 pub(super) mod presence;
 pub(super) mod references;
+pub(super) mod watched;

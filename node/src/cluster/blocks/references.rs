@@ -15,10 +15,8 @@ use trellis_spec::layout::Partition;
 use trellis_spec::leaves::Tree;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
 
-use super::kept::{Kept, PartitionLocks, Read};
-use crate::cluster::replica::cells::end_of;
-use crate::cluster::replica::cells::physical;
-use crate::cluster::replica::cells::{CellsError, PREFIX_BYTES, PartitionEpoch};
+use crate::cluster::common::kept::{Kept, PartitionLocks, Read};
+use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::cluster::wire::{decode, encode};
 use crate::storage::{Batch, Change, Position, Room, Rows, Versioned};
 

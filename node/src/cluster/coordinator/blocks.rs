@@ -15,9 +15,10 @@ use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
 use trellis_spec::row::{Block, BlockReference, Placement};
 
 use super::Coordinator;
+use super::misses::{Owed, took};
 use super::place::Place;
 use super::watched::{self, WatchedPlacing};
-use crate::cluster::health::misses::{Miss, Owed, took};
+use crate::cluster::inventory::misses::Miss;
 use crate::cluster::replica::Payload;
 use crate::env::Boxed;
 use crate::env::seeded::{NodeFlaw, lacks};

@@ -12,8 +12,8 @@ use trellis_spec::layout::{Partition, Refusal, View};
 use trellis_spec::peer::{Answer, Envelope};
 use trellis_spec::quorum::NodeId;
 
+use crate::cluster::common::limits::Limits;
 use crate::cluster::layouts::Layouts;
-use crate::cluster::limits::Limits;
 use crate::cluster::peers::standing::Standing;
 use crate::cluster::replica::{Answered, Payload, Replica};
 use crate::cluster::wire::{decode, encode};

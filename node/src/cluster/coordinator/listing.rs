@@ -8,33 +8,19 @@ use trellis_spec::listing::{Counted, ListingStep, Page, Skip, SkipStep};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, Placement, Row, RowKey};
+use trellis_spec::row::{Address, Row, RowKey};
 use trellis_spec::trace::ListingEvent;
 
 use super::operations::ClusterError;
 use super::place::{Place, Target};
 use super::{Coordinator, watched};
 use crate::cluster::replica::Payload;
-use crate::cluster::replica::summary::{Listable, replaced};
+use crate::cluster::replica::summary::{Listable, Span, replaced};
 use crate::env::seeded::NodeRules;
 use crate::link::{Lane, SINCE_SKIPS, SINCE_SUMMARIES};
 
 /// Tombstones that are skipped in one round trip. A replica that has to read them takes about a second.
 const SKIPPED_MAX: u64 = 1 << 20;
-
-/// A range of rows to read.
-pub struct Span {
-    /// Where the rows live.
-    pub placement: Placement,
-    /// The first key, inclusive.
-    pub from: RowKey,
-    /// The end, exclusive.
-    pub to: RowKey,
-    /// At most so many rows.
-    pub limit: usize,
-    /// The gate of the rows.
-    pub gate: Option<RowKey>,
-}
 
 /// A page of rows, and whether some replica's gate was closed.
 pub struct Listed<V = Row> {
@@ -49,13 +35,6 @@ enum Scan<V> {
     Listed(Listed<V>),
     Failed(ClusterError),
     Moved(Place),
-}
-
-impl Span {
-    /// At most so many rows are asked of one replica.
-    pub(in crate::cluster) fn limit_of_one(&self) -> u32 {
-        u32::try_from(self.limit).unwrap_or(u32::MAX)
-    }
 }
 
 impl Coordinator {

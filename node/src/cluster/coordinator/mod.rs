@@ -5,14 +5,16 @@
 
 pub(super) mod blocks;
 pub(super) mod calls;
+pub(super) mod contact;
 pub(super) mod listing;
+pub(super) mod misses;
 pub(super) mod operations;
 pub(super) mod place;
 pub(super) mod poll;
 pub(super) mod retry;
 pub(super) mod throttle;
 pub(super) mod trouble;
-pub(super) mod turns;
+pub(super) mod usage;
 pub(crate) mod watched;
 
 use std::ops::ControlFlow;
@@ -32,20 +34,20 @@ use trellis_spec::row::Row;
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::trace::{AttemptRun, Traced};
 
-use super::health::misses::{Owed, took};
+use super::common::limits::Limits;
+use super::common::turns::Turns;
+use super::common::watched::Watched;
 use super::layouts::Layouts;
-use super::limits::Limits;
 use super::replica::{Answered, Payload, Replica};
 use crate::env::seeded::{NodeFlaw, lacks};
 use crate::env::{Boxed, Env};
 use crate::link::{Lane, Network, PeerId};
 use calls::Calls;
+use misses::{Owed, took};
 use place::{Place, Subject};
 use retry::Tries;
 use throttle::Throttle;
 use trouble::Trouble;
-use turns::Turns;
-use watched::Watched;
 
 /// The result of an attempt, and what its driver noticed on the way.
 pub(crate) struct Ended<O> {

@@ -6,6 +6,7 @@ use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::row::{Address, Placement, RowKey, gate_of};
 
 use super::Coordinator;
+use crate::cluster::replica::fencing::RequestContext;
 use crate::env::seeded::NodeRules;
 
 /// A row, and the gate that writes to it must pass.
@@ -53,6 +54,11 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    /// What epoch fencing has to know of a sync of this node here.
+    pub(crate) fn sync_context(&self) -> RequestContext {
+        RequestContext::of_sync(self.partition, self.view, self.newest)
+    }
+
     /// A call to a replica of this place.
     pub(crate) fn envelope(&self, call: Call) -> Envelope {
         Envelope {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::limits::Limits;
+use crate::cluster::common::limits::Limits;
 use crate::cluster::peers::standing::{Moment, Standing};
 use crate::cluster::replica::Replica;
 use crate::env::Env;

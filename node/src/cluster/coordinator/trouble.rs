@@ -9,7 +9,8 @@ use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::register::{Ask, Reply, Request};
 use trellis_spec::row::Row;
 
-use crate::cluster::health::misses::{Miss, took};
+use super::misses::took;
+use crate::cluster::inventory::misses::Miss;
 
 /// What replicas said to a value: whether they took it, or why not.
 pub(super) type Said = BTreeMap<NodeId, Result<(), Miss>>;

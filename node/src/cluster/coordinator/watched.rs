@@ -1,39 +1,31 @@
 //! Machines that are written down while they run: of what their records are made.
 
-use trellis_spec::block::{Brought, Placing, Pulling, Storing};
+use trellis_spec::block::{Placing, Pulling};
 use trellis_spec::gate::Deletion;
-use trellis_spec::layout::{Election, Layout, Partition, Sources, Sync, election, electors};
+use trellis_spec::layout::{Election, Layout, Sources, Sync, election, electors};
 use trellis_spec::leaves::Extent;
 use trellis_spec::listing::{Counted, Listing};
 use trellis_spec::quorum::ReplicaSets;
-use trellis_spec::row::{Block, BlockReference, BucketId, Row, RowKey};
+use trellis_spec::row::{Block, BucketId, Row, RowKey};
 use trellis_spec::trace::{
-    self, AttemptRun, Candidate, DeletionRun, ElectionRun, JudgedRow, JudgedStep, KeepRun, ListingRun, PlaceRun,
-    PullRun, Record, SyncRun, Traced, Values,
+    AttemptRun, Candidate, DeletionRun, ElectionRun, JudgedRow, JudgedStep, ListingRun, PlaceRun, PullRun, Record,
+    SyncRun, Traced, Values,
 };
 
-use super::listing::Span;
 use super::place::{Place, Subject};
-use crate::cluster::replica::summary::Listable;
+use crate::cluster::common::watched::{Watched, wanting};
+use crate::cluster::replica::summary::{Listable, Span};
 use crate::env::seeded::NodeRules;
 use crate::trace::Recorder;
 
-/// A machine, and its record if there is one.
-pub(crate) type Watched<'a, M, R> = trace::Watched<'a, M, R, Recorder>;
 pub(crate) type WatchedElection<'a> = Watched<'a, Election<Layout, NodeRules>, ElectionRun>;
 pub(crate) type WatchedListing<'a, V> = Watched<'a, Listing<RowKey, V, NodeRules>, ListingRun>;
 pub(crate) type WatchedSync<'a> = Watched<'a, Sync<RowKey, Row, NodeRules>, SyncRun>;
-pub(crate) type WatchedStoring<'a> = Watched<'a, Storing<NodeRules>, KeepRun>;
 pub(crate) type WatchedPlacing<'a> = Watched<'a, Placing<NodeRules>, PlaceRun>;
 pub(crate) type WatchedPulling<'a> = Watched<'a, Pulling<NodeRules>, PullRun>;
 
 /// Events of an attempt as a rule: three sent, three told, start and end.
 const EVENTS: usize = 8;
-
-/// Who records what is about this row, or block, if anybody does.
-fn wanting<'a>(recorder: Option<&'a Recorder>, key: &[u8]) -> Option<&'a Recorder> {
-    recorder.filter(|recorder| recorder.wants(key))
-}
 
 /// An attempt on a row.
 pub(crate) fn attempt<'a, A: Traced>(
@@ -100,23 +92,6 @@ pub(crate) fn sync<'a>(recorder: Option<&'a Recorder>, sources: &Sources, extent
     Watched::new(Sync::new(sources.clone()), recorder, |_| SyncRun {
         sources: sources.clone(),
         extent,
-        events: Vec::new(),
-    })
-}
-
-/// The storing of a block at a replica, which must be over under the block's lock.
-pub(crate) fn storing<'a>(
-    recorder: Option<&'a Recorder>,
-    partition: Partition,
-    reference: &BlockReference,
-    brought: Brought,
-) -> WatchedStoring<'a> {
-    let recorder = wanting(recorder, &reference.block.0);
-    Watched::new(Storing::new(brought), recorder, |_| KeepRun {
-        partition,
-        block: reference.block,
-        version: reference.version,
-        brought,
         events: Vec::new(),
     })
 }

@@ -23,14 +23,14 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{Periods, deleted, is_unsettled};
 use trellis_spec::trace::JudgedRow;
 
+use crate::cluster::common::amount::Amount;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::cluster::coordinator::place::{Place, Spread, Subject};
 use crate::cluster::coordinator::poll::Told;
 use crate::cluster::coordinator::{Contention, Coordinator, watched};
-use crate::cluster::health::amount::Amount;
+use crate::cluster::inventory::workers::Worker;
 use crate::cluster::peers::standing::Standing;
-use crate::cluster::replica::cells::{CellsError, PartitionEpoch};
 use crate::cluster::replica::floors::ROWS_AT_A_TIME;
-use crate::cluster::workers::Worker;
 use crate::env::seeded::NodeRules;
 use crate::link::Lane;
 

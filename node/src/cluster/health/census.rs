@@ -11,8 +11,8 @@ use futures_util::StreamExt;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Answer, Call};
 
-use super::amount::{Amount, Count};
 use super::redundancy::Redundancy;
+use crate::cluster::common::amount::{Amount, Count};
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::place::Spread;
 use crate::link::Lane;

@@ -9,14 +9,13 @@ use serde::{Deserialize, Serialize};
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
-use crate::cluster::anti_entropy::evidence::mine;
 use crate::cluster::coordinator::calls::Calls;
+use crate::cluster::inventory::disks::{DiskSeen, DiskState};
+use crate::cluster::inventory::evidence::mine;
+use crate::cluster::inventory::workers::WorkSeen;
 use crate::cluster::replica::Replica;
-use crate::cluster::workers::WorkSeen;
-use crate::env::Boxed;
 use crate::link::Message;
 use crate::storage::FOLDER_FORMAT;
-use crate::sync::Arc;
 
 /// The first byte of such a message and of its answer; requests begin with the version of their encoding.
 const CONDITION: u8 = b'h';
@@ -53,57 +52,6 @@ pub struct Condition {
     pub work: Vec<WorkSeen>,
 }
 
-/// A folder of a node, on a disk of its own perhaps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskSeen {
-    /// Where it is.
-    pub folder: String,
-    /// What is in it.
-    pub holds: DiskHolds,
-    /// How large its file system is; nothing while that cannot be said.
-    pub size_bytes: Option<u64>,
-    /// What may still be written there, but for the reserve; nothing while that cannot be said.
-    pub free_bytes: Option<u64>,
-    /// How it is.
-    pub state: DiskState,
-    /// Why it is so, where that has to be said.
-    pub why: Option<String>,
-}
-
-/// What is in a folder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskHolds {
-    /// Rows, and blocks where no other folder has them.
-    Data,
-    /// Blocks.
-    Blocks,
-    /// Something that this version does not know.
-    #[serde(other)]
-    Other,
-}
-
-/// How a disk is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskState {
-    /// It takes everything.
-    InUse,
-    /// It takes no new data.
-    NearlyFull,
-    /// It takes nothing.
-    Full,
-    /// A write failed: it is only read.
-    ReadOnly,
-    /// It is not there.
-    Away,
-    /// It is not used just now, and will be again by itself.
-    Resting,
-    /// Something that this version does not know.
-    #[serde(other)]
-    Other,
-}
-
 impl Condition {
     /// Is some disk of the node so?
     pub fn is(&self, state: DiskState) -> bool {
@@ -132,9 +80,6 @@ impl Told {
         }
     }
 }
-
-/// Looks at the disks of this node.
-pub type LookAtDisks = Arc<dyn Fn() -> Boxed<'static, Vec<DiskSeen>> + Send + Sync>;
 
 impl Replica {
     /// Answers an inquiry; nothing if the message is none.
@@ -201,6 +146,7 @@ pub(super) fn written(said: &impl Serialize) -> Message {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::inventory::disks::DiskHolds;
 
     #[test]
     fn what_a_later_version_says_more_is_skipped() {

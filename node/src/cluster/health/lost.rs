@@ -14,9 +14,7 @@ use trellis_s3api::object::hex;
 use trellis_spec::block::Names;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{
-    Address, BlockName, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId,
-};
+use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
 
 use super::condition::{Inquiry, told, written};
 use crate::cluster::coordinator::Coordinator;
@@ -27,41 +25,12 @@ use crate::cluster::wire::{decode, encode};
 use crate::env::Boxed;
 use crate::link::Message;
 
-/// References that a node remembers of one partition.
-const KEPT_MAX: usize = 10_000;
 /// References of one message take no more than this, but for the last.
 const PAGE_BYTES: usize = 256 << 10;
 /// How long a node has to tell all of them.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Rows that are read at a time.
 const READS_AT_A_TIME: usize = 16;
-
-/// What a repair found at no node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
-    blocks: BTreeSet<BlockName>,
-    /// Who names them; not all, if they are very many.
-    references: BTreeSet<BlockReference>,
-}
-
-impl Lost {
-    /// This one's data are nowhere.
-    pub(crate) fn add(&mut self, reference: &BlockReference) {
-        self.blocks.insert(reference.block);
-        if self.references.len() < KEPT_MAX {
-            self.references.insert(reference.clone());
-        }
-    }
-
-    /// How many blocks.
-    pub(crate) fn blocks(&self) -> u64 {
-        self.blocks.len() as u64
-    }
-
-    pub(crate) fn references(&self) -> impl Iterator<Item = &BlockReference> {
-        self.references.iter()
-    }
-}
 
 /// Something of which no node has some block any more.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -300,7 +269,10 @@ impl LostObject {
 
 #[cfg(test)]
 mod tests {
+    use trellis_spec::row::BlockName;
+
     use super::*;
+    use crate::cluster::inventory::lost::Lost;
     use trellis_spec::row::BucketId;
 
     #[test]

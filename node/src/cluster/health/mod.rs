@@ -1,6 +1,5 @@
 //! Replication health: is every copy where it should be, and if not, what is missing and why?
 
-pub(super) mod amount;
 pub(super) mod census;
 pub(super) mod condition;
 pub(super) mod format;

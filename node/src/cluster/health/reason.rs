@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Condition, DiskState, Told};
-use super::misses::Miss;
-use crate::cluster::anti_entropy::evidence::Evidence;
+use super::condition::{Condition, Told};
+use crate::cluster::inventory::disks::DiskState;
+use crate::cluster::inventory::evidence::Evidence;
+use crate::cluster::inventory::misses::Miss;
 use crate::env::seeded::{NodeFlaw, lacks};
 
 /// Why a node's copies do not count.

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
-use super::amount::Amount;
 use super::condition::{Inquiry, Told};
 use super::reason::{Heard, Reason, why_not};
-use crate::cluster::anti_entropy::evidence::Evidence;
+use crate::cluster::common::amount::Amount;
 use crate::cluster::coordinator::Coordinator;
+use crate::cluster::inventory::evidence::Evidence;
 use crate::cluster::layouts::Known;
 use crate::cluster::transition::gossip::{Question, Response};
 

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::logs::{Greeting, PeerLogs, keep, keep_copy, locked};
 use super::refusal::Refusal;
 use crate::cluster::changes::Signal;
-use crate::cluster::limits::Limits;
+use crate::cluster::common::limits::Limits;
 use crate::cluster::wire::{decode, encode};
 use crate::env::Env;
 use crate::env::seeded::{NodeFlaw, lacks};

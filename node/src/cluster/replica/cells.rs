@@ -12,71 +12,23 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use trellis_spec::layout::{Admitted, LayoutVersion, Partition};
+use trellis_spec::layout::Partition;
 use trellis_spec::register::{Cell, Fetch};
-use trellis_spec::row::{Blob, Row, RowKey, successor};
+use trellis_spec::row::{Blob, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 
 use super::summary::Listable;
 use super::writer::{Trees, Writer};
-use crate::cluster::blocks::kept::PartitionLocks;
-use crate::cluster::wire::{DecodeError, decode};
-use crate::storage::{Position, Rows, RowsError, Versioned};
+use crate::cluster::common::kept::PartitionLocks;
+use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
+use crate::cluster::wire::decode;
+use crate::storage::{Position, Rows, Versioned};
 
 /// Tables of the row store.
 pub(crate) const HEADS: u8 = b'h';
 pub(super) const INLINE_BODIES: u8 = b'i';
 pub(super) const FLOORS: u8 = b'f';
-
-/// Why rows cannot be had.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CellsError {
-    #[error(transparent)]
-    Rows(#[from] RowsError),
-    #[error("the row store holds {0}")]
-    Damaged(#[from] DecodeError),
-    #[error("the row store holds the head of a row without its body")]
-    NoBody,
-}
-
-impl CellsError {
-    /// Is it for want of room?
-    pub(crate) fn is_full(&self) -> bool {
-        matches!(self, CellsError::Rows(RowsError::Full { .. }))
-    }
-
-    /// Is nothing wrong, but that the node stops?
-    pub(crate) fn is_stopping(&self) -> bool {
-        matches!(self, CellsError::Rows(error) if error.is_stopping())
-    }
-}
-
-/// Where the rows of a partition lie for the time since this node entered it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PartitionEpoch {
-    pub(crate) partition: Partition,
-    pub(crate) entered: LayoutVersion,
-}
-
-impl PartitionEpoch {
-    /// The epoch that an admitted request is about.
-    pub(crate) fn of(admitted: &Admitted) -> Self {
-        PartitionEpoch {
-            partition: admitted.partition(),
-            entered: admitted.entered(),
-        }
-    }
-
-    /// Where references to blocks lie. They need no epoch: old ones do no harm, and data are identified by their names.
-    pub(crate) fn of_blocks(partition: Partition) -> Self {
-        PartitionEpoch {
-            partition,
-            entered: LayoutVersion(1),
-        }
-    }
-}
 
 /// The rows of the node's partitions.
 pub(crate) struct Cells {
@@ -256,35 +208,11 @@ pub(super) fn inline_is_apart(cell: &Cell<Row>) -> bool {
         .is_some_and(|accepted| !accepted.content.is_whole())
 }
 
-/// Bytes of a physical key before the row's own.
-pub(crate) const PREFIX_BYTES: usize = 11;
-
-pub(crate) fn physical(table: u8, epoch: PartitionEpoch, key: &[u8]) -> Bytes {
-    let mut physical = Vec::with_capacity(PREFIX_BYTES + key.len());
-    physical.push(table);
-    physical.extend(epoch.partition.0.to_be_bytes());
-    physical.extend(epoch.entered.0.to_be_bytes());
-    physical.extend(key);
-    physical.into()
-}
-
-/// Above everything that begins with this.
-pub(crate) fn end_of(physical: &[u8]) -> Bytes {
-    successor(physical).expect("a table's letter is below 0xff").into()
-}
-
-/// The epoch that a physical key is of.
-fn epoch_of(physical: &[u8]) -> Option<PartitionEpoch> {
-    Some(PartitionEpoch {
-        partition: Partition(u16::from_be_bytes(physical.get(1..3)?.try_into().ok()?)),
-        entered: LayoutVersion(u64::from_be_bytes(physical.get(3..PREFIX_BYTES)?.try_into().ok()?)),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+    use trellis_spec::layout::LayoutVersion;
     use trellis_spec::register::{Accepted, Content, OpId};
 
     use crate::storage::{Flush, MemoryDisk, MemoryRows, Room};

@@ -11,9 +11,9 @@ use trellis_spec::peer::Answer;
 use trellis_spec::row::RowKey;
 
 use super::Replica;
-use super::cells::{CellsError, PartitionEpoch};
 use super::fencing::{Refused, RequestContext};
 use super::writer::Writer;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::storage::Position;
 
 /// Rows that are read at a time, under the lock of their partition.

@@ -14,8 +14,6 @@
 //! Who asks says what is summed up ([`Summed`]): for repairs, which tombstones are too old to be compared, so that all replicas
 //! leave out the same ones.
 
-use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use trellis_spec::comparison::Summed;
@@ -25,25 +23,20 @@ use trellis_spec::peer::Answer;
 use trellis_spec::row::{BlockName, RowKey, VersionId};
 
 use super::Replica;
-use super::cells::{CellsError, PartitionEpoch};
 use super::fencing::{Refused, RequestContext};
 use super::sums::Sum;
 use super::writer::READ_ROWS;
 use crate::cluster::blocks::keeper::KeeperError;
-use crate::cluster::blocks::kept::Read;
 use crate::cluster::blocks::presence::{Found, Turn};
 use crate::cluster::blocks::references::Referred;
-use crate::cluster::health::amount::{Amount, Count};
+use crate::cluster::common::amount::{Amount, Count};
+use crate::cluster::common::kept::Read;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::storage::{Position, Versioned};
 
 /// References read at a time; others have their turn in between.
 const STEP: usize = 500;
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
-
-/// Trees that are remembered, of 10 KiB each at most: one for each partition, as a rule. A large one may take a minute to read
-/// at one replica, while another goes on through hundreds that are small. What is forgotten too soon is compared again some
-/// seconds later.
-const REMEMBERED_TREES: usize = 1_024;
 
 /// A request that finds another one looking at the blocks waits for so many pauses of this length. Most looks are short,
 /// and a request that waits takes the place of others.
@@ -52,34 +45,6 @@ const WAIT: Duration = Duration::from_millis(20);
 
 /// Blocks that a partition may lack and still be taken to be as it was seen.
 const MISSING_REMEMBERED_MAX: usize = 1_000;
-
-/// Trees whose roots were told lately, the last one at the end.
-#[derive(Debug, Default)]
-pub(crate) struct ToldTrees(Mutex<VecDeque<(Partition, Digest, Tree)>>);
-
-impl ToldTrees {
-    /// Remembers a tree; what is told of it is the root.
-    fn tell(&self, partition: Partition, tree: Tree) -> Digest {
-        let (root, mut trees) = (tree.root(), self.trees());
-        trees.retain(|(of, told, _)| (*of, *told) != (partition, root));
-        trees.push_back((partition, root, tree));
-        if trees.len() > REMEMBERED_TREES {
-            trees.pop_front();
-        }
-        root
-    }
-
-    /// The tree of this root, if it is remembered.
-    fn recall(&self, partition: Partition, root: Digest) -> Option<Tree> {
-        let trees = self.trees();
-        let mut found = trees.iter().filter(|(of, told, _)| (*of, *told) == (partition, root));
-        found.next().map(|(_, _, tree)| tree.clone())
-    }
-
-    fn trees(&self) -> MutexGuard<'_, VecDeque<(Partition, Digest, Tree)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl Replica {
     /// Tells the root of what is here of a partition.
@@ -331,33 +296,5 @@ impl Replica {
         let (found, _) = first.await.ok()?;
         let without = found.iter().find(|own| own.bytes().is_none());
         without.map(|own| own.reference.block)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_trees_are_remembered_each_for_its_partition() {
-        let tree = |held: usize| {
-            let mut tree = Tree::default();
-            tree.add(b"key", &[&held.to_le_bytes()]);
-            tree
-        };
-        let (told, here) = (ToldTrees::default(), Partition(1));
-        let first = told.tell(here, tree(0));
-        assert_eq!(told.recall(here, first), Some(tree(0)));
-        assert_eq!(told.recall(Partition(2), first), None);
-        for number in 1..REMEMBERED_TREES {
-            told.tell(here, tree(number));
-        }
-        // The same again is no other one, and the last now.
-        told.tell(here, tree(0));
-        let second = told.recall(here, tree(1).root());
-        assert_eq!(second, Some(tree(1)));
-        told.tell(here, tree(REMEMBERED_TREES));
-        assert_eq!(told.recall(here, tree(1).root()), None);
-        assert_eq!(told.recall(here, first), Some(tree(0)));
     }
 }

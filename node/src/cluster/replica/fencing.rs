@@ -6,9 +6,8 @@ use trellis_spec::peer::{Answer, Envelope};
 use trellis_spec::trace::{Record, RefusedStep, Shown, TurnedAway};
 
 use super::Replica;
-use super::cells::{CellsError, PartitionEpoch};
 use crate::cluster::blocks::keeper::KeeperError;
-use crate::cluster::coordinator::place::Place;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::cluster::layouts::{Known, LayoutsError};
 use crate::env::seeded::{NodeFlaw, NodeRules, lacks};
 use crate::storage::{Position, RowsError};
@@ -56,11 +55,11 @@ impl RequestContext {
     }
 
     /// For a sync of the node itself.
-    pub(crate) fn of_sync(place: &Place) -> Self {
+    pub(crate) fn of_sync(partition: Partition, view: View, newest: LayoutMark) -> Self {
         RequestContext {
-            partition: place.partition,
-            view: place.view,
-            newest: place.newest,
+            partition,
+            view,
+            newest,
             purpose: Purpose::Copies,
         }
     }

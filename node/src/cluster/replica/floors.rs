@@ -15,8 +15,8 @@ use trellis_spec::tombstone::{Inward, forgotten, may_forget, report};
 use trellis_spec::trace::{ForgottenRow, Grounds, Openness, RaisedFloor, Record, ReportStep};
 
 use super::Replica;
-use super::cells::{CellsError, PartitionEpoch};
 use super::fencing::{Refused, RequestContext};
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::cluster::layouts::Known;
 use crate::cluster::peers::standing::Standing;
 use crate::env::seeded::NodeRules;

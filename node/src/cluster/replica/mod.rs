@@ -35,18 +35,19 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 use trellis_spec::trace::Circumstances;
 
-use super::anti_entropy::evidence::Repairs;
 use super::blocks::keeper::Keeper;
-use super::health::condition::LookAtDisks;
+use super::common::keyspace::{CellsError, PartitionEpoch};
+use super::common::limits::Limits;
+use super::inventory::disks::LookAtDisks;
+use super::inventory::evidence::Repairs;
 use super::layouts::{Layouts, LayoutsError};
-use super::limits::Limits;
 use super::peers::standing::Standing;
 use crate::env::Env;
 use crate::env::seeded::{NodeFlaw, NodeRules, lacks};
 use crate::events::Queue;
 use crate::storage::{Block, Blocks, BlocksError, Position, Rows, Urgency};
 use crate::trace::Recorder;
-use cells::{Cells, CellsError, PartitionEpoch};
+use cells::Cells;
 use fencing::{Refused, RequestContext};
 use floors::Inflows;
 

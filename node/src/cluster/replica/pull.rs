@@ -15,12 +15,13 @@ use trellis_spec::row::{BlockName, Row, RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{PageOf, Record};
 
-use super::cells::{PartitionEpoch, Range};
+use super::cells::Range;
 use super::fencing::{Refused, RequestContext};
 use super::scan::Page;
 use super::{Replica, room};
 use crate::cluster::blocks::keeper::KeeperError;
 use crate::cluster::blocks::presence::LocalReference;
+use crate::cluster::common::keyspace::PartitionEpoch;
 use crate::cluster::wire::encode;
 use crate::env::seeded::{NodeFlaw, NodeRules, lacks};
 use crate::storage::{Position, Versioned};

@@ -8,9 +8,10 @@ use trellis_spec::row::{Row, RowKey};
 use trellis_spec::trace::{PageOf, PageStep, Reading, Record, Shape, Shown};
 
 use super::Replica;
-use super::cells::{CellsError, PartitionEpoch, Range};
+use super::cells::Range;
 use super::fencing::{Refused, RequestContext};
 use super::summary::Listable;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::trace::Recorder;
 
 /// A longer page is not recorded.

@@ -11,10 +11,9 @@ use trellis_s3api::checksum::{Algorithm, ChecksumKind};
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::row::{Row, RowKey, Summary, VersionId};
+use trellis_spec::row::{Placement, Row, RowKey, Summary, VersionId};
 use trellis_spec::trace::Shape;
 
-use crate::cluster::coordinator::listing::Span;
 use crate::cluster::wire::{DecodeError, decode, decode_in_place};
 
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
@@ -264,6 +263,27 @@ impl<'de> Visitor<'de> for HeadersVisitor {
             headers.note(name, value);
         }
         Ok(headers)
+    }
+}
+
+/// A range of rows to read.
+pub struct Span {
+    /// Where the rows live.
+    pub placement: Placement,
+    /// The first key, inclusive.
+    pub from: RowKey,
+    /// The end, exclusive.
+    pub to: RowKey,
+    /// At most so many rows.
+    pub limit: usize,
+    /// The gate of the rows.
+    pub gate: Option<RowKey>,
+}
+
+impl Span {
+    /// At most so many rows are asked of one replica.
+    pub(in crate::cluster) fn limit_of_one(&self) -> u32 {
+        u32::try_from(self.limit).unwrap_or(u32::MAX)
     }
 }
 

@@ -16,8 +16,8 @@ use trellis_spec::tombstone::Periods;
 
 use super::cells::Range;
 use super::tallies::{self, Tallies};
-use crate::cluster::blocks::kept::{Kept, Read};
-use crate::cluster::health::amount::Amount;
+use crate::cluster::common::amount::Amount;
+use crate::cluster::common::kept::{Kept, Read};
 use crate::env::seeded::NodeRules;
 use crate::storage::{Position, Versioned};
 
@@ -218,7 +218,8 @@ mod tests {
     use trellis_spec::stamp::Stamp;
 
     use super::*;
-    use crate::cluster::replica::cells::{Cells, PartitionEpoch};
+    use crate::cluster::common::keyspace::PartitionEpoch;
+    use crate::cluster::replica::cells::Cells;
     use crate::env::Env;
     use crate::env::seeded::NodeRules;
     use crate::storage::{Flush, MemoryDisk, MemoryRows, Room};

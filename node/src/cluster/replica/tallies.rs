@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BucketId, Row, UploadState, bucket_of};
 
-use super::cells::{Cells, CellsError, HEADS, PREFIX_BYTES, PartitionEpoch, end_of, physical};
+use super::cells::{Cells, HEADS};
 use super::writer::Writer;
+use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::cluster::wire::{decode, encode};
 use crate::storage::{Batch, Change, Position, Room, Rows, RowsError, Versioned};
 

@@ -13,17 +13,13 @@ use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::stamp::Stamp;
 
-use super::cells::end_of;
-use super::cells::inline_is_apart;
-use super::cells::live_mut;
-use super::cells::physical;
-use super::cells::{Cells, CellsError, FLOORS, HEADS, INLINE_BODIES, PartitionEpoch};
+use super::cells::{Cells, FLOORS, HEADS, INLINE_BODIES, inline_is_apart, live_mut};
 use super::deleted::Stretches;
 use super::sums::{Sum, Sums};
 use super::tallies::{Counted, TALLIES};
-use crate::cluster::blocks::kept::Read;
-use crate::cluster::wire::encode;
-use crate::cluster::wire::format_for;
+use crate::cluster::common::kept::Read;
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::cluster::wire::{encode, format_for};
 use crate::storage::{Batch, Change, Position, Room, Versioned};
 
 /// Rows that are summed up at a time. Requests of clients do not wait for more.

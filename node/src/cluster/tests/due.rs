@@ -2,7 +2,7 @@
 
 use trellis_spec::layout::Partition;
 
-use crate::cluster::anti_entropy::due::{Due, Occasion};
+use crate::cluster::inventory::due::{Due, Occasion};
 
 fn take(due: &Due) -> Option<u16> {
     due.take().map(|taken| taken.partition.0)

@@ -13,9 +13,9 @@ use trellis_spec::row::{Row, RowKey, gate_of, is_forgettable};
 use trellis_spec::stamp::Stamp;
 
 use super::{Simulation, Sites};
+use crate::cluster::common::keyspace::PartitionEpoch;
 use crate::cluster::coordinator::place::Spread;
 use crate::cluster::replica::Payload;
-use crate::cluster::replica::cells::PartitionEpoch;
 use crate::cluster::{Amount, Worker, WorkerState};
 use crate::link::{Lane, PeerId};
 

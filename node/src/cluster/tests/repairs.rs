@@ -14,10 +14,10 @@ use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 
 use super::{INLINE_MAX_BYTES, Simulation, Sites};
+use crate::cluster::common::keyspace::physical;
 use crate::cluster::coordinator::place::Spread;
 use crate::cluster::replica::Payload;
-use crate::cluster::replica::cells::{HEADS, physical};
-use crate::cluster::replica::fencing::RequestContext;
+use crate::cluster::replica::cells::HEADS;
 use crate::cluster::{Evidence, MissingCopies, Reason, Worker};
 use crate::storage::{BlockName, Room};
 
@@ -57,11 +57,7 @@ impl Sites {
     pub(crate) async fn tree(&self, at: usize, partition: Partition) -> Tree {
         let coordinator = &self.sites[at].coordinator;
         let place = coordinator.place_of(partition, Spread::Majorities);
-        coordinator
-            .replica
-            .tree(RequestContext::of_sync(&place), VALUES)
-            .await
-            .unwrap()
+        coordinator.replica.tree(place.sync_context(), VALUES).await.unwrap()
     }
 
     fn compare_everywhere(&self) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use trellis_spec::layout::LayoutVersion;
 
-use crate::cluster::anti_entropy::scrub_log::SCRUB;
+use crate::cluster::common::keyspace::SCRUB;
 use crate::cluster::layouts::{self, LAYOUTS};
 use crate::cluster::replica::tallies::COUNTED_AT;
 use crate::storage::{Change, OpenError, Room, Rows, RowsError, has_other_rows};

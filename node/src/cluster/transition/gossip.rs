@@ -15,9 +15,9 @@ use trellis_spec::layout::{Announcement, Decree, Layout, LayoutHash, LayoutMark,
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Reply, Request};
 
-use crate::cluster::anti_entropy::evidence::Evidence;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::calls::Calls;
+use crate::cluster::inventory::evidence::Evidence;
 use crate::cluster::layouts::epochs::Overruled;
 use crate::cluster::layouts::{Known, Layouts, LayoutsError};
 use crate::cluster::peers::standing::Standing;

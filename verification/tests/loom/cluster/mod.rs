@@ -2,7 +2,7 @@
 
 #[path = "../../../../node/src/cluster/changes.rs"]
 mod changes;
-#[path = "../../../../node/src/cluster/anti_entropy/due.rs"]
+#[path = "../../../../node/src/cluster/inventory/due.rs"]
 mod due;
 #[path = "../../../../node/src/cluster/layouts/mod.rs"]
 mod layouts;

@@ -1,6 +1,6 @@
 //! Why blocks were not kept, or not deleted.
 
-use crate::cluster::replica::cells::CellsError;
+use crate::cluster::common::keyspace::CellsError;
 use crate::storage::BlocksError;
 
 /// Why something was not done. What was written is whole; a crash leaves no more than that.

@@ -1,7 +1,12 @@
 //! Whether the disks of this node have room, and what takes it.
 
+use std::time::Duration;
+
+use trellis_spec::peer::Answer;
+
 use super::{Keeper, LOOKED_UP_AT_ONCE, LocalCopy};
 use crate::storage::{BlockName, Taking};
+use crate::sync::{Mutex, MutexGuard, PoisonError};
 
 impl Keeper {
     /// Is new data refused here, or was a block a while ago and none was stored since?
@@ -21,5 +26,42 @@ impl Keeper {
             })
             .collect();
         sizes.iter().sum::<u64>().checked_div(sizes.len() as u64)
+    }
+}
+
+/// Whether the disks of a node had room for the last block. To ask them costs the fetch of one.
+#[derive(Debug, Default)]
+pub(crate) struct LastBlock(Mutex<Option<Duration>>);
+
+impl LastBlock {
+    /// A disk that had no room is not tried again for this long.
+    const FULL_FOR: Duration = Duration::from_secs(4);
+
+    /// Clients may ask for room for this long after they were refused.
+    const WANTED_FOR: Duration = Duration::from_secs(3600);
+
+    /// A block came, and this became of it.
+    pub(crate) fn is(&self, answer: &Answer, now: Duration) {
+        if matches!(answer, Answer::Full) {
+            *self.full_at() = Some(now);
+        } else if matches!(answer, Answer::Stored) {
+            *self.full_at() = None;
+        }
+    }
+
+    /// Is it worth while to fetch another one?
+    pub(crate) fn had_room(&self, now: Duration) -> bool {
+        let full_at = *self.full_at();
+        full_at.is_none_or(|full_at| now.saturating_sub(full_at) >= Self::FULL_FOR)
+    }
+
+    /// Was a block refused, and none stored since?
+    pub(crate) fn lacks_room(&self, now: Duration) -> bool {
+        let full_at = *self.full_at();
+        full_at.is_some_and(|full_at| now.saturating_sub(full_at) < Self::WANTED_FOR)
+    }
+
+    fn full_at(&self) -> MutexGuard<'_, Option<Duration>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -16,7 +16,6 @@
 //! long, so some of those are asked about too.
 
 mod pace;
-pub(crate) mod returning;
 mod rows;
 mod unread;
 
@@ -34,11 +33,12 @@ use trellis_spec::stamp::Stamp;
 
 use crate::cluster::blocks::keeper::{Deleted, Keeper, KeeperError};
 use crate::cluster::blocks::references::Marked;
+use crate::cluster::common::amount::Amount;
 use crate::cluster::coordinator::place::Target;
 use crate::cluster::coordinator::{Contention, Coordinator};
-use crate::cluster::health::amount::Amount;
+use crate::cluster::inventory::returning;
+use crate::cluster::inventory::workers::Worker;
 use crate::cluster::peers::standing::Standing;
-use crate::cluster::workers::Worker;
 use crate::env::seeded::NodeRules;
 use pace::Pace;
 use unread::Unread;

@@ -19,7 +19,7 @@ use trellis_spec::peer::Peer;
 use trellis_spec::trace::Record;
 
 use super::{INLINE_MAX_BYTES, Simulation, Sites};
-use crate::cluster::replica::cells::PartitionEpoch;
+use crate::cluster::common::keyspace::PartitionEpoch;
 use crate::cluster::{Amount, Elected, Layouts, Limits, Worker};
 use crate::storage::{BlockName, Flush, MemoryDisk, MemoryRows};
 use crate::trace::Recorder;

@@ -5,8 +5,8 @@ use trellis_spec::peer::Peer;
 use trellis_spec::trace::{ClearedStep, Record};
 
 use super::{Interrupted, Movers};
+use crate::cluster::common::keyspace::PartitionEpoch;
 use crate::cluster::layouts::Known;
-use crate::cluster::replica::cells::PartitionEpoch;
 use crate::env::seeded::NodeRules;
 
 /// Rows removed in one batch. Requests of clients do not wait for more.

@@ -18,7 +18,7 @@ mod leave;
 mod pace;
 mod rows;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -28,33 +28,18 @@ use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::BucketId;
 
 use crate::cluster::blocks::keeper::KeeperError;
+use crate::cluster::common::amount::Amount;
+use crate::cluster::common::keyspace::CellsError;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::place::{Place, Spread};
-use crate::cluster::health::amount::Amount;
-use crate::cluster::health::lost::Lost;
+use crate::cluster::inventory::lost::Lost;
+use crate::cluster::inventory::moves::Moves;
+use crate::cluster::inventory::workers::{Worker, Workers};
 use crate::cluster::layouts::{Known, LayoutsError};
-use crate::cluster::replica::cells::CellsError;
-use crate::cluster::replica::fencing::{Refused, RequestContext};
-use crate::cluster::workers::{Worker, Workers};
+use crate::cluster::replica::fencing::Refused;
 use crate::env::Boxed;
 use crate::env::seeded::NodeRules;
 use pace::Pace;
-
-/// What was copied to this node since it started, for transitions or for repairs.
-#[derive(Debug, Default)]
-pub struct Moves(Mutex<Amount>);
-
-impl Moves {
-    /// What it is now.
-    pub fn now(&self) -> Amount {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn add(&self, amount: Amount) {
-        let mut moved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *moved = moved.plus(amount);
-    }
-}
 
 /// Why a sync did not end. It begins again.
 #[derive(Debug, thiserror::Error)]
@@ -441,9 +426,7 @@ impl<'a, S: Scope> Syncing<'a, S> {
         let held = replica.repairs().copies.held(place.partition);
         if held.is_none_or(|held| held.layout != place.view.hi) {
             // What keeps it from being counted keeps it from being synced.
-            _ = replica
-                .tree(RequestContext::of_sync(place), self.coordinator.values_now())
-                .await;
+            _ = replica.tree(place.sync_context(), self.coordinator.values_now()).await;
         }
     }
 

@@ -7,8 +7,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::cluster::common::amount::Amount;
 use crate::cluster::coordinator::Coordinator;
-use crate::cluster::health::amount::Amount;
 
 /// The pace that all syncs of a node share.
 #[derive(Debug, Default)]

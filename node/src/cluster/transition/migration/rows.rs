@@ -13,12 +13,11 @@ use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
 use trellis_spec::stamp::Stamp;
 
 use super::{Interrupted, Scope, Syncing};
+use crate::cluster::common::amount::Amount;
 use crate::cluster::coordinator::Contention;
 use crate::cluster::coordinator::retry::Tries;
 use crate::cluster::coordinator::watched::{self, WatchedSync};
-use crate::cluster::health::amount::Amount;
 use crate::cluster::replica::Payload;
-use crate::cluster::replica::fencing::RequestContext;
 use crate::cluster::replica::pull::RowCopied;
 use crate::env::Boxed;
 use crate::link::Lane;
@@ -137,7 +136,7 @@ impl<S: Scope> Syncing<'_, S> {
 
     /// The own floor is at least this one, on disk, when it returns.
     pub(crate) async fn raise(&self, floor: Stamp) -> Result<(), Interrupted> {
-        let at = RequestContext::of_sync(&self.place);
+        let at = self.place.sync_context();
         Ok(self.coordinator.replica.raise_floor(at, floor).await?)
     }
 
@@ -223,10 +222,7 @@ impl<S: Scope> Syncing<'_, S> {
     }
 
     async fn take(&self, key: &RowKey, held: &Accepted<Row>) -> Result<RowCopied, Interrupted> {
-        let copied = self
-            .coordinator
-            .replica
-            .copy(RequestContext::of_sync(&self.place), key, held);
+        let copied = self.coordinator.replica.copy(self.place.sync_context(), key, held);
         Ok(copied.await?)
     }
 

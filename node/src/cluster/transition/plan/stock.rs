@@ -7,8 +7,8 @@ use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
 use super::draft::Draft;
+use crate::cluster::common::amount::{Amount, Count};
 use crate::cluster::coordinator::Coordinator;
-use crate::cluster::health::amount::{Amount, Count};
 
 /// How much there is of partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trellis_spec::layout::Partition;
 
-use super::health::amount::Amount;
+use crate::cluster::common::amount::Amount;
 use crate::env::Env;
 
 /// Nobody looks how far something is that takes less.

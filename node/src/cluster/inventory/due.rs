@@ -35,7 +35,7 @@ struct Table {
 pub(crate) struct Taken<'a> {
     due: &'a Due,
     pub(crate) partition: Partition,
-    pub(super) occasion: Occasion,
+    pub(crate) occasion: Occasion,
 }
 
 impl Due {

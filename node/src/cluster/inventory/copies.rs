@@ -8,8 +8,8 @@ use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockReference;
 
-use crate::cluster::health::amount::{Amount, Count};
-use crate::cluster::health::lost::Lost;
+use super::lost::Lost;
+use crate::cluster::common::amount::{Amount, Count};
 use crate::cluster::layouts::Known;
 
 type Table<T> = Mutex<BTreeMap<Partition, T>>;
@@ -43,7 +43,7 @@ pub(crate) struct Seen {
 
 impl Copies {
     /// Partitions that were whole when they were looked at last.
-    pub(super) fn whole(&self) -> MutexGuard<'_, BTreeMap<Partition, Seen>> {
+    pub(crate) fn whole(&self) -> MutexGuard<'_, BTreeMap<Partition, Seen>> {
         locked(&self.whole)
     }
 
@@ -53,7 +53,7 @@ impl Copies {
     }
 
     /// These are not known to be whole any more.
-    pub(super) fn doubt(&self, partitions: &[Partition]) {
+    pub(crate) fn doubt(&self, partitions: &[Partition]) {
         self.whole().retain(|partition, _| !partitions.contains(partition));
     }
 
@@ -95,12 +95,12 @@ impl Copies {
     }
 
     /// The same of all partitions.
-    pub(super) fn all_held(&self) -> BTreeMap<Partition, Count> {
+    pub(crate) fn all_held(&self) -> BTreeMap<Partition, Count> {
         locked(&self.held).clone()
     }
 
     /// A partition was compared, and copied where something was missing. Is it for want of room that it is not whole?
-    pub(super) fn note_compared(&self, partition: Partition, lacks_room: bool) {
+    pub(crate) fn note_compared(&self, partition: Partition, lacks_room: bool) {
         locked(&self.compared).insert(partition, lacks_room);
     }
 
@@ -119,7 +119,7 @@ impl Copies {
     }
 
     /// Blocks that the last repairs found at no node.
-    pub(super) fn lost(&self) -> MutexGuard<'_, BTreeMap<Partition, Lost>> {
+    pub(crate) fn lost(&self) -> MutexGuard<'_, BTreeMap<Partition, Lost>> {
         locked(&self.lost)
     }
 
@@ -129,7 +129,7 @@ impl Copies {
     }
 
     /// Nothing is known any more of partitions that are not among these.
-    pub(super) fn retain(&self, mine: &[Partition]) {
+    pub(crate) fn retain(&self, mine: &[Partition]) {
         self.whole().retain(|partition, _| mine.contains(partition));
         locked(&self.held).retain(|partition, _| mine.contains(partition));
         self.lost().retain(|partition, _| mine.contains(partition));

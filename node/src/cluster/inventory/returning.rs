@@ -19,18 +19,18 @@ pub(crate) struct Returning(Mutex<ByTime>);
 
 /// What a round finds.
 #[derive(Default)]
-pub(super) struct Found {
+pub(crate) struct Found {
     /// Blocks that wait for the end of their grace.
     marked: BTreeMap<u64, u64>,
     /// Blocks whose versions were all seen to be replaced.
     referred: BTreeMap<u64, u64>,
     /// The block whose references are being looked at, and when it may go, if it may.
     current: Option<(BlockName, Option<u64>)>,
-    pub(super) sample: Vec<BlockName>,
+    pub(crate) sample: Vec<BlockName>,
 }
 
 impl Returning {
-    pub(super) fn set(&self, found: ByTime) {
+    pub(crate) fn set(&self, found: ByTime) {
         *self.table() = found;
     }
 
@@ -46,18 +46,18 @@ impl Returning {
 
 impl Found {
     /// A walk over marks begins.
-    pub(super) fn begin_marks(&mut self) {
+    pub(crate) fn begin_marks(&mut self) {
         self.marked.clear();
     }
 
     /// A block goes at this time.
-    pub(super) fn mark(&mut self, block: BlockName, due_us: u64) {
+    pub(crate) fn mark(&mut self, block: BlockName, due_us: u64) {
         count(&mut self.marked, due_us);
         self.take_sample(block);
     }
 
     /// A reference stays for now; it goes at this time if its version was replaced. References come in the order of blocks.
-    pub(super) fn refer(&mut self, block: BlockName, due_us: Option<u64>) {
+    pub(crate) fn refer(&mut self, block: BlockName, due_us: Option<u64>) {
         match &mut self.current {
             Some((current, due)) if *current == block => *due = due.zip(due_us).map(|(one, other)| one.max(other)),
             Some(_) | None => {
@@ -68,7 +68,7 @@ impl Found {
     }
 
     /// The walk over references is over, or reaches another block.
-    pub(super) fn end_block(&mut self) {
+    pub(crate) fn end_block(&mut self) {
         if let Some((block, Some(due_us))) = self.current.take() {
             count(&mut self.referred, due_us);
             self.take_sample(block);
@@ -76,7 +76,7 @@ impl Found {
     }
 
     /// All of it, where a block takes so much.
-    pub(super) fn sum(self, block_bytes: u64) -> ByTime {
+    pub(crate) fn sum(self, block_bytes: u64) -> ByTime {
         let mut bytes = ByTime::new();
         for (due_us, blocks) in self.marked.into_iter().chain(self.referred) {
             *bytes.entry(due_us).or_default() += blocks.saturating_mul(block_bytes);

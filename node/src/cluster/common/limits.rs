@@ -203,7 +203,7 @@ const TOMBSTONE_AGE_SKEWS: u64 = 6;
 
 impl Limits {
     /// How old tombstones become.
-    pub(super) fn tombstone_age_us(&self) -> u64 {
+    pub(crate) fn tombstone_age_us(&self) -> u64 {
         self.tombstone_age_s.saturating_mul(1_000_000)
     }
 

@@ -5,19 +5,17 @@
 //! after the last such moment, and one follows soon after contact is back. All of it is by this node's own clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use trellis_spec::quorum::NodeId;
 
-use crate::cluster::coordinator::calls::Calls;
-
 /// How long after contact came back everything is compared: nodes often come back together.
-pub(super) const LOOK_AFTER: Duration = Duration::from_secs(15);
+pub(crate) const LOOK_AFTER: Duration = Duration::from_secs(15);
 
 /// What copies a node has that others would miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+pub(crate) enum Part {
     /// Those that the newest layout gives it.
     Replica,
     /// Those that older layouts gave it, if any: others pull from it, and compare nothing with it. So it is with gateways.
@@ -47,7 +45,7 @@ struct Found {
 
 impl Contact {
     /// A node gave no answer.
-    fn failed(&self, node: NodeId, part: Part, now: Duration) {
+    pub(crate) fn failed(&self, node: NodeId, part: Part, now: Duration) {
         let mut found = self.found();
         found.away.entry(node).or_insert(now);
         if part == Part::Replica {
@@ -56,18 +54,18 @@ impl Contact {
     }
 
     /// A node answered. Says whether a look should follow that is not planned yet.
-    fn answered(&self, node: NodeId, part: Part) -> bool {
+    pub(crate) fn answered(&self, node: NodeId, part: Part) -> bool {
         let mut found = self.found();
         let is_back = found.away.remove(&node).is_some();
         is_back && part == Part::Replica && !std::mem::replace(&mut found.look_is_due, true)
     }
 
-    fn looked(&self) {
+    pub(crate) fn looked(&self) {
         self.found().look_is_due = false;
     }
 
     /// When somebody gave no answer last, in monotonic time.
-    pub(super) fn failed_at(&self) -> Option<Duration> {
+    pub(crate) fn failed_at(&self) -> Option<Duration> {
         self.found().failed_at
     }
 
@@ -78,7 +76,7 @@ impl Contact {
     }
 
     /// Who gives no answer, and for how long; `long` is long.
-    pub(super) fn absences(&self, long: Duration, now: Duration) -> BTreeMap<NodeId, Absence> {
+    pub(crate) fn absences(&self, long: Duration, now: Duration) -> BTreeMap<NodeId, Absence> {
         let found = self.found();
         let absence = |(node, since): (&NodeId, &Duration)| {
             let since = now.saturating_sub(*since);
@@ -90,35 +88,6 @@ impl Contact {
 
     fn found(&self) -> MutexGuard<'_, Found> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Calls {
-    /// A node was asked, and answered or did not.
-    pub(crate) fn note_contact(&self, node: NodeId, answered: bool) {
-        let (known, contact) = (self.layouts().now(), &self.replica.repairs().contact);
-        let newest = known.peer.knowledge.newest();
-        let part = match newest.and_then(|newest| newest.member(node)) {
-            Some(member) if member.role.stores() => Part::Replica,
-            Some(_) | None => Part::Source,
-        };
-        if !answered {
-            contact.failed(node, part, self.env.clock.monotonic());
-        } else if contact.answered(node, part) {
-            self.look_later();
-        }
-    }
-
-    fn look_later(&self) {
-        let (replica, pause) = (Arc::downgrade(&self.replica), self.env.clock.sleep(LOOK_AFTER));
-        let task = async move {
-            pause.await;
-            if let Some(replica) = replica.upgrade() {
-                replica.repairs().contact.looked();
-                replica.repairs().compare_all(&replica.layouts().now());
-            }
-        };
-        self.env.spawner.spawn("look after a failure", Box::pin(task));
     }
 }
 

@@ -13,14 +13,14 @@ use trellis_spec::quorum::NodeId;
 use super::contact::{Contact, LOOK_AFTER};
 use super::copies::Copies;
 use super::due::{Due, Occasion};
+use super::misses::Misses;
+use super::moves::Moves;
+use super::returning::Returning;
+use super::trees::ToldTrees;
+use super::workers::{Worker, WorkerReport, WorkerState, Workers};
 use crate::cluster::blocks::presence::DiskScans;
-use crate::cluster::gc::blocks::returning::Returning;
-use crate::cluster::health::amount::{Amount, Count};
-use crate::cluster::health::misses::Misses;
+use crate::cluster::common::amount::{Amount, Count};
 use crate::cluster::layouts::Known;
-use crate::cluster::replica::digest::ToldTrees;
-use crate::cluster::transition::migration::Moves;
-use crate::cluster::workers::{Worker, WorkerReport, WorkerState, Workers};
 use crate::env::Env;
 
 /// What a node knows about its own copies.
@@ -93,7 +93,7 @@ impl Repairs {
     }
 
     /// Compares everything that this node holds.
-    pub(super) fn compare_all(&self, known: &Known) {
+    pub(crate) fn compare_all(&self, known: &Known) {
         self.due.add(mine(known), Occasion::Turn);
     }
 

@@ -1,0 +1,8 @@
+//! Keys, locks, amounts and limits that the other folders of `cluster` share.
+
+pub(super) mod amount;
+pub(super) mod kept;
+pub(super) mod keyspace;
+pub(super) mod limits;
+pub(super) mod turns;
+pub(super) mod watched;

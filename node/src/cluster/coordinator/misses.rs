@@ -1,0 +1,77 @@
+//! Notes which replicas did not take a write ([`crate::cluster::inventory::misses`]).
+
+use std::collections::BTreeSet;
+
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::Answer;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::Reply;
+
+use super::calls::Calls;
+use super::place::Place;
+use crate::cluster::inventory::misses::Miss;
+
+/// The replicas that have not yet taken a write that a majority took. Those that have not when this is dropped have
+/// missed it.
+pub(crate) struct Owed {
+    calls: Calls,
+    partition: Partition,
+    nodes: BTreeSet<NodeId>,
+}
+
+impl Owed {
+    /// None of the replicas is known to have taken it.
+    pub(crate) fn new(calls: &Calls, place: &Place) -> Self {
+        Owed {
+            calls: calls.clone(),
+            partition: place.partition,
+            nodes: place.sets.members().into_iter().collect(),
+        }
+    }
+
+    /// What one of them answered.
+    pub(crate) fn hear(&mut self, node: NodeId, took: Result<(), Miss>) {
+        if self.nodes.remove(&node)
+            && let Err(why) = took
+        {
+            self.note(node, why);
+        }
+    }
+
+    fn note(&self, node: NodeId, why: Miss) {
+        let (misses, at_us) = (&self.calls.replica.repairs().misses, self.calls.env.clock.wall_us());
+        misses.note(node, self.partition, why, at_us);
+    }
+}
+
+impl Drop for Owed {
+    fn drop(&mut self) {
+        for node in std::mem::take(&mut self.nodes) {
+            self.note(node, Miss::Unreached);
+        }
+    }
+}
+
+/// Did a replica take what it was sent? Who holds or promised something newer has no need of it, unless the one that got
+/// the promise changes nothing: what that leaves behind is found when copies are compared next.
+pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
+    match answer {
+        Answer::Row { reply, .. } => match reply {
+            Reply::Accept | Reply::Nack { .. } => Ok(()),
+            Reply::TooFarAhead => Err(Miss::Clock),
+            Reply::Gated | Reply::Row { .. } | Reply::Promise { .. } => Err(Miss::Unreached),
+        },
+        Answer::Stored => Ok(()),
+        Answer::Full => Err(Miss::Full),
+        Answer::Failed => Err(Miss::Failed),
+        Answer::Refused(_) | Answer::NeedData => Err(Miss::Unreached),
+        Answer::Scanned(_)
+        | Answer::Summaries(_)
+        | Answer::Deleted(_)
+        | Answer::Block
+        | Answer::NoBlock
+        | Answer::Pulled(_) => Err(Miss::Unreached),
+        Answer::References { .. } | Answer::Digest { .. } | Answer::Leaves(_) => Err(Miss::Unreached),
+        Answer::Reported(_) | Answer::Forgotten(_) => Err(Miss::Unreached),
+    }
+}

@@ -1,0 +1,35 @@
+//! Blocks that a repair found at no node, and the references to them.
+
+use std::collections::BTreeSet;
+
+use trellis_spec::row::{BlockName, BlockReference};
+
+/// References that a node remembers of one partition.
+const KEPT_MAX: usize = 10_000;
+
+/// What a repair found at no node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Lost {
+    blocks: BTreeSet<BlockName>,
+    /// Who names them; not all, if they are very many.
+    references: BTreeSet<BlockReference>,
+}
+
+impl Lost {
+    /// This one's data are nowhere.
+    pub(crate) fn add(&mut self, reference: &BlockReference) {
+        self.blocks.insert(reference.block);
+        if self.references.len() < KEPT_MAX {
+            self.references.insert(reference.clone());
+        }
+    }
+
+    /// How many blocks.
+    pub(crate) fn blocks(&self) -> u64 {
+        self.blocks.len() as u64
+    }
+
+    pub(crate) fn references(&self) -> impl Iterator<Item = &BlockReference> {
+        self.references.iter()
+    }
+}
