@@ -77,6 +77,7 @@ pub(super) fn read_body(
         _ => coordinator.download_memory.clone().try_acquire_many_owned(kib).ok(),
     };
     let ahead = if share.is_some() { window } else { 1 };
+    let piece_bytes = if blocks > 1 { GIVEN_OF_LARGE_BYTES } else { GIVEN_BYTES };
     let start = range.start;
     let segments = in_stream(segments(coordinator.clone(), body, range), Stream::Whole, start);
     let fetched = segments
@@ -88,7 +89,7 @@ pub(super) fn read_body(
     let given = fetched.map_ok(move |fetched| {
         // The stream owns its share until it is dropped.
         let _ = &share;
-        give(coordinator.clone(), fetched, key.clone())
+        give(coordinator.clone(), fetched, key.clone(), piece_bytes)
     });
     Box::pin(given.try_flatten())
 }
@@ -108,12 +109,15 @@ async fn fetch(coordinator: Arc<Coordinator>, segment: Result<Segment, StoreErro
 /// So much is given out at once. It is small enough to stay in the processor's cache on its way from file to socket, and that
 /// other connections need not wait long for their turn.
 const GIVEN_BYTES: u32 = 128 << 10;
+/// The same for a body of several blocks, which is sent on threads of its own: fewer calls of the kernel count for more there.
+const GIVEN_OF_LARGE_BYTES: u32 = 512 << 10;
 
 /// What was fetched, in pieces, decrypted if there is a key.
 fn give(
     coordinator: Arc<Coordinator>,
     fetched: Fetched,
     key: Option<BodyKey>,
+    piece_bytes: u32,
 ) -> impl futures_util::Stream<Item = Result<Bytes, StoreError>> {
     stream::try_unfold((fetched, false), move |(mut fetched, has_given)| {
         let (coordinator, key) = (coordinator.clone(), key.clone());
@@ -121,7 +125,7 @@ fn give(
             if has_given && !fetched.source.is_empty() {
                 yield_now().await;
             }
-            let Some(bytes) = fetched.source.next(&coordinator).await? else {
+            let Some(bytes) = fetched.source.next(&coordinator, piece_bytes).await? else {
                 return Ok(None);
             };
             let length = bytes.len() as u64;
@@ -146,12 +150,12 @@ impl Source {
         }
     }
 
-    async fn next(&mut self, coordinator: &Coordinator) -> Result<Option<Bytes>, StoreError> {
+    async fn next(&mut self, coordinator: &Coordinator, piece_bytes: u32) -> Result<Option<Bytes>, StoreError> {
         if self.is_empty() {
             return Ok(None);
         }
         if let Source::PageCache(cached, block, within) = self {
-            let end = (within.start / GIVEN_BYTES + 1) * GIVEN_BYTES;
+            let end = (within.start / piece_bytes + 1) * piece_bytes;
             let piece = within.start..end.min(within.end);
             if let Some(bytes) = cached.read(piece.start as usize..piece.end as usize) {
                 within.start = piece.end;
@@ -162,7 +166,7 @@ impl Source {
             *self = Source::Memory(rest.map_err(block_failed)?);
         }
         let Source::Memory(bytes) = self else { return Ok(None) };
-        Ok(Some(bytes.split_to(bytes.len().min(GIVEN_BYTES as usize))))
+        Ok(Some(bytes.split_to(bytes.len().min(piece_bytes as usize))))
     }
 }
 
