@@ -210,10 +210,14 @@ async fn break_disk(world: &World, at: usize) {
     start_again(world, at).await;
 }
 
-/// A commit rots in the log. A read of it closes the store; the node does not start on it, until somebody brings the
-/// disk back as it was.
+/// Commits rot in the log. A read of one closes the store; a node whose start meets one does not start, until somebody brings
+/// the disk back as it was.
 async fn rot_log(world: &World, at: usize) {
-    if world.cluster.rows(at).rot(world.dice.between(0, u64::MAX)) {
+    /// A start reads little of older segments, and seldom meets a single bit.
+    const MANY_BITS: u64 = 1_000;
+    let seed = world.dice.between(0, u64::MAX);
+    let bits = if seed.is_multiple_of(2) { 1 } else { MANY_BITS };
+    if (0..bits).all(|bit| world.cluster.rows(at).rot(seed ^ bit)) {
         world.tally.count("a log rotted");
         world.journal.harm(format!("a commit rots in the log of node {at}"));
         start_again(world, at).await;
