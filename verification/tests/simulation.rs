@@ -1,10 +1,9 @@
 //! Whole nodes under seeds: a few runs that must be good, runs that once were not, and bugs that must be noticed.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use trellis_verification::history::{Action, Outcome};
-use trellis_verification::simulation::{Ending, Run, Sabotage, Scale, Setup, Tally, run, shrink};
+use trellis_verification::simulation::{Ending, Field, Run, Sabotage, Scale, Setup, Tally, run, shrink};
 
 /// Seeds that are run for every number of nodes.
 const SEEDS: u64 = 8;
@@ -52,6 +51,8 @@ const EVENTS: &[&str] = &[
 ];
 /// Seeds among which a bug must be noticed.
 const SEEDS_TO_NOTICE_MAX: u64 = 40;
+/// Harm that makes runs longer, and that some bugs do not need to show.
+const UNNEEDED: [Field; 2] = [Field::Clocks, Field::Disks];
 
 fn honest(seed: u64, nodes: usize) -> Run {
     run(Setup::new(seed, nodes))
@@ -127,12 +128,16 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 fn assert_noticed(sabotage: Sabotage, nodes: usize) {
-    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, sabotage, nodes);
+    assert_noticed_within(SEEDS_TO_NOTICE_MAX, &[], sabotage, nodes);
 }
 
-fn assert_noticed_within(mut seeds: RangeInclusive<u64>, sabotage: Sabotage, nodes: usize) {
+fn assert_noticed_within(seeds: u64, spared: &[Field], sabotage: Sabotage, nodes: usize) {
     let setup = |seed| Setup {
         sabotage,
+        scale: Scale {
+            spared: spared.iter().copied().collect(),
+            ..Scale::default()
+        },
         ..Setup::new(seed, nodes)
     };
     let bad = |seed| {
@@ -141,12 +146,12 @@ fn assert_noticed_within(mut seeds: RangeInclusive<u64>, sabotage: Sabotage, nod
         assert_eq!(run.ending, Ending::Regular, "{}\n{}", run.setup, run.faults.join("\n"));
         !run.is_good()
     };
-    assert!(seeds.any(bad), "{sabotage} went unnoticed");
+    assert!((1..=seeds).any(bad), "{sabotage} went unnoticed");
 }
 
 #[test]
 fn rows_that_are_acknowledged_before_they_are_durable_are_noticed() {
-    assert_noticed(Sabotage::EagerWrites, 3);
+    assert_noticed_within(SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::EagerWrites, 3);
 }
 
 #[test]
@@ -172,9 +177,8 @@ fn rows_that_a_new_owner_was_not_given_are_noticed() {
 
 #[test]
 fn tombstones_that_are_forgotten_too_early_are_noticed() {
-    // It shows in one run of thirty, so it begins with one in which it did. A change of the node gives each seed another run.
-    const SHOWN: u64 = 10;
-    assert_noticed_within(SHOWN..=SHOWN + 5 * SEEDS_TO_NOTICE_MAX, Sabotage::FalseReports, 3);
+    // It shows seldom, and not at all where clocks are so wrong that nothing is forgotten.
+    assert_noticed_within(5 * SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::FalseReports, 3);
 }
 
 #[test]
