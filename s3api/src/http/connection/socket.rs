@@ -23,11 +23,16 @@ pub(crate) const READ_ON_MAX_BYTES: usize = 128 << 20;
 pub(crate) const READ_ON_MAX_MS: u64 = 10_000;
 /// How much is read at once of what nobody wants.
 const PIECE_BYTES: usize = 16 << 10;
+/// A download offers its processor to other threads after so many bytes. Linux would let it run until the next tick, 4 ms at
+/// 250 Hz, however nice it is; and a small request needs a processor once for each node on its way.
+const TURN_BYTES: usize = 384 << 10;
 
 pub(crate) struct Socket<C> {
     connection: C,
     activity: Activity,
     farewell: Option<Farewell>,
+    /// Sent since the last turn ended.
+    turn_bytes: usize,
 }
 
 /// Everything is said; the client may have more to say.
@@ -42,13 +47,23 @@ impl<C> Socket<C> {
             connection,
             activity,
             farewell: None,
+            turn_bytes: 0,
         }
     }
 
-    fn told(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn told(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending => self.activity.blocked(),
             Poll::Ready(_) => self.activity.sent(),
+        }
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.turn_bytes += bytes;
+        }
+        if self.turn_bytes >= TURN_BYTES {
+            self.turn_bytes = 0;
+            if self.activity.is_downloading() {
+                std::thread::yield_now();
+            }
         }
         written
     }
