@@ -13,7 +13,7 @@ use trellis_s3api::encryption::{BodyKey, Stream};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ByteStream;
 use trellis_spec::register::Fetch;
-use trellis_spec::row::{Address, Block, Body, Manifest, PageRef, PartRef, Row};
+use trellis_spec::row::{Address, Block, Body, Inline, Manifest, PageRef, PartRef, Row};
 
 use super::ingest::block_failed;
 use super::read_failed;
@@ -67,6 +67,10 @@ pub(super) fn read_body(
     range: Range<u64>,
     key: Option<BodyKey>,
 ) -> ByteStream {
+    if let (Body::Inline(inline), None) = (&body, &key) {
+        let bytes = Some(part_of(inline, &range)).filter(|bytes| !bytes.is_empty());
+        return Box::pin(stream::iter(bytes.map(Ok)));
+    }
     let limits = &coordinator.limits;
     let blocks = usize::try_from((range.end - range.start).div_ceil(limits.block_bytes as u64)).unwrap_or(usize::MAX);
     let window = limits.download_window_blocks.min(blocks).max(1);
@@ -192,14 +196,7 @@ impl From<Piece> for Segment {
 fn segments(coordinator: Arc<Coordinator>, body: Body, range: Range<u64>) -> Segments {
     match body {
         _ if range.is_empty() => Box::pin(stream::empty()),
-        Body::Inline(inline) => {
-            let bytes = inline
-                .bytes
-                .map(|bytes| Bytes::copy_from_slice(&bytes))
-                .unwrap_or_default();
-            let within = clamp(range.start, bytes.len())..clamp(range.end, bytes.len());
-            Box::pin(stream::iter([Ok(Piece::Here(bytes.slice(within)).into())]))
-        }
+        Body::Inline(inline) => Box::pin(stream::iter([Ok(Piece::Here(part_of(&inline, &range)).into())])),
         Body::Blocks(blocks) => {
             let lengths = blocks.into_iter().map(|block| (u64::from(block.length), block));
             Box::pin(stream::iter(cut(lengths, range).map(|(block, within)| {
@@ -210,6 +207,11 @@ fn segments(coordinator: Arc<Coordinator>, body: Body, range: Range<u64>) -> Seg
         }
         Body::Paged(pages) => paged(coordinator, pages, range),
     }
+}
+
+fn part_of(inline: &Inline, range: &Range<u64>) -> Bytes {
+    let bytes = inline.bytes.as_deref().unwrap_or_default();
+    Bytes::copy_from_slice(&bytes[clamp(range.start, bytes.len())..clamp(range.end, bytes.len())])
 }
 
 fn paged(coordinator: Arc<Coordinator>, pages: PageRef, range: Range<u64>) -> Segments {

@@ -51,7 +51,7 @@ impl Payload {
                 Ok(Payload::Chunks(None, trailer))
             }
             // The hash of nothing leaves no room for frames.
-            Payload::Hash(hash) if hash != <[u8; 32]>::from(Sha256::digest(b"")) && chunked::is_framed(headers) => {
+            Payload::Hash(hash) if chunked::is_framed(headers) && hash != <[u8; 32]>::from(Sha256::digest(b"")) => {
                 let text = "The hash in x-amz-content-sha256 is that of a plain body, but the headers announce one in \
                             aws-chunked coding. Send x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER, or a plain \
                             body without x-amz-decoded-content-length.";

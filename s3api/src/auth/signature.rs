@@ -1,5 +1,7 @@
 //! The arithmetic of Signature Version 4: canonical requests, keys, and the signatures of chunks.
 
+use std::cell::RefCell;
+
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::http::request::Parts;
 use sha2::{Digest as _, Sha256};
@@ -33,13 +35,24 @@ pub(in super::super) struct ChunkSigner {
 
 impl Scope {
     fn text(&self) -> String {
-        format!("{}/{}/{}/aws4_request", self.date, self.region, self.service)
+        [&self.date, &self.region, &self.service, "aws4_request"].join("/")
     }
 }
 
 impl SigningKey {
-    /// Derives the key from the secret.
+    /// Derives the key from the secret, unless this thread did so last: that takes longer than to check a signature.
     pub(crate) fn derive(secret: &Secret, scope: &Scope) -> SigningKey {
+        thread_local! {
+            static LAST: RefCell<Option<(Secret, Scope, SigningKey)>> = const { RefCell::new(None) };
+        }
+        LAST.with_borrow_mut(|last| {
+            last.take_if(|(of, within, _)| !is_same(of, secret) || within != scope);
+            let (.., key) = last.get_or_insert_with(|| (secret.clone(), scope.clone(), Self::compute(secret, scope)));
+            key.clone()
+        })
+    }
+
+    fn compute(secret: &Secret, scope: &Scope) -> SigningKey {
         let date = hmac(format!("AWS4{}", secret.0).as_bytes(), scope.date.as_bytes());
         let region = hmac(&date, scope.region.as_bytes());
         let service = hmac(&region, scope.service.as_bytes());
@@ -101,7 +114,7 @@ impl ChunkSigner {
 /// The text that a signature covers.
 pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str) -> String {
     let hash = hex(&Sha256::digest(canonical_request));
-    format!("AWS4-HMAC-SHA256\n{date}\n{}\n{hash}", scope.text())
+    ["AWS4-HMAC-SHA256", date, &scope.text(), &hash].join("\n")
 }
 
 /// The canonical forms of a request that a client may have signed: with the path coded as the rules say, and with the path
@@ -116,10 +129,13 @@ pub(super) fn canonical_requests(parts: &Parts, signed_headers: &[String], paylo
     };
     let query = canonical_query(parts.uri.query().unwrap_or_default());
     let lines = |blanks: &[char]| -> String {
-        let names = signed_headers.iter();
-        names
-            .map(|name| format!("{name}:{}\n", canonical_header(parts, name, blanks)))
-            .collect()
+        let mut lines = String::with_capacity(256);
+        for name in signed_headers {
+            lines.extend([name, ":"]);
+            push_header(&mut lines, parts, name, blanks);
+            lines.push('\n');
+        }
+        lines
     };
     let collapsed = lines(&[' ', '\t']);
     // Most SDKs collapse all white space, but that for Go only spaces.
@@ -129,8 +145,8 @@ pub(super) fn canonical_requests(parts: &Parts, signed_headers: &[String], paylo
     } else {
         vec![collapsed]
     };
-    let (method, names) = (&parts.method, signed_headers.join(";"));
-    let request = |headers: &str, path: &str| format!("{method}\n{path}\n{query}\n{headers}\n{names}\n{payload}");
+    let (method, names) = (parts.method.as_str(), signed_headers.join(";"));
+    let request = |headers: &str, path: &str| [method, path, &query, headers, &names, payload].join("\n");
     headers
         .iter()
         .flat_map(|headers| paths.iter().map(|path| request(headers, path)))
@@ -153,24 +169,33 @@ fn canonical_query(query: &str) -> String {
     pairs.join("&")
 }
 
-/// The values of a header, joined by commas, trimmed, with runs of blanks made one space.
-fn canonical_header(parts: &Parts, name: &str, blanks: &[char]) -> String {
-    match (name, parts.headers.contains_key(name)) {
+/// Appends the values of a header, joined by commas, trimmed, with runs of blanks made one space.
+fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
+    let values = parts.headers.get_all(name);
+    match (name, values.iter().next()) {
         // HTTP/2 carries the host in the target.
-        ("host", false) => return parts.uri.authority().map(ToString::to_string).unwrap_or_default(),
+        ("host", None) => lines.extend(parts.uri.authority().map(|host| host.as_str())),
         // Proxies answer this one themselves and keep it; there is only one thing that it can say.
-        ("expect", false) => return "100-continue".to_owned(),
+        ("expect", None) => lines.push_str("100-continue"),
         (_, _) => {}
     }
-    let values = parts.headers.get_all(name).iter();
-    let values = values.map(|value| {
-        let text = String::from_utf8_lossy(value.as_bytes());
-        text.split(blanks)
-            .filter(|word| !word.is_empty())
-            .collect::<Vec<&str>>()
-            .join(" ")
-    });
-    values.collect::<Vec<String>>().join(",")
+    for (place, value) in values.iter().enumerate() {
+        lines.extend((place > 0).then_some(','));
+        match value.to_str() {
+            Ok(word) if !word.contains(' ') && !word.contains('\t') => lines.push_str(word),
+            Ok(_) | Err(_) => {
+                let text = String::from_utf8_lossy(value.as_bytes());
+                let words: Vec<&str> = text.split(blanks).filter(|word| !word.is_empty()).collect();
+                lines.push_str(&words.join(" "));
+            }
+        }
+    }
+}
+
+/// Takes the same time wherever they differ.
+fn is_same(one: &Secret, other: &Secret) -> bool {
+    let pairs = one.0.bytes().zip(other.0.bytes());
+    one.0.len() == other.0.len() && pairs.fold(0, |differs, (one, other)| differs | (one ^ other)) == 0
 }
 
 fn hmac(key: &[u8], text: &[u8]) -> [u8; 32] {
@@ -249,5 +274,24 @@ mod tests {
             assert!(signer.check_chunk(sha256(len), signature), "chunk of {len}");
         }
         assert!(!signer.check_chunk(sha256(0), signatures[0].1));
+    }
+
+    #[test]
+    fn a_key_is_never_that_of_the_secret_or_day_before() {
+        for (secret, date) in [
+            ("ab", "20300101"),
+            ("ab", "20300101"),
+            ("ac", "20300101"),
+            ("a", "20300101"),
+            ("a", "20300102"),
+        ] {
+            let secret = Secret(secret.to_owned());
+            let [date, region, service] = [date, "here", "s3"].map(str::to_owned);
+            let scope = Scope { date, region, service };
+            assert_eq!(
+                SigningKey::derive(&secret, &scope).0,
+                SigningKey::compute(&secret, &scope).0
+            );
+        }
     }
 }

@@ -23,6 +23,7 @@ pub use crate::routing::table::TABLE;
 pub use crate::s3::config::{FrontDoorConfig, Health, HealthFuture, Served};
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,14 +93,15 @@ impl<S: ObjectStore> FrontDoor<S> {
         let entry = (!is_health).then(|| self.door.entry(&parts, &intake)).flatten();
         let page = PageRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
         let page = page.and_then(|page| Some((page, self.door.target(&parts).ok()?)));
-        let answer = async {
+        // Pinned where it is made: it has room for the largest operation, and each move would copy all of that.
+        let answer = pin!(async {
             match is_health {
                 true => Ok(self.door.health().await),
                 false => self.door.answer(parts, intake.clone()).await,
             }
-        };
+        });
         // Both at a time, so that a store that cannot be reached does not keep a page waiting twice.
-        let allowed = async { self.door.allowed_to_page(&page.as_ref()?.0, &page.as_ref()?.1).await };
+        let allowed = pin!(async { self.door.allowed_to_page(&page.as_ref()?.0, &page.as_ref()?.1).await });
         let (result, allowed) = join(answer, allowed).await;
         let prospect = intake.settle(version).await;
         let mut response = respond(result, occasion);

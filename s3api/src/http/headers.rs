@@ -12,7 +12,11 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
 /// The value of a header as text; `None` if it is absent or empty.
 pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Fault> {
-    let Some(value) = headers.get(name) else {
+    // A PUT asks for forty headers and has ten. To go through them is faster than to parse and hash each name.
+    let Some((_, value)) = headers
+        .iter()
+        .find(|(found, _)| found.as_str().eq_ignore_ascii_case(name))
+    else {
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())
@@ -32,11 +36,11 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, Fau
 pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, Fault> {
     let date = |name: &str| {
         // A date that cannot be read does not count, says RFC 9110.
-        text(headers, &format!("{prefix}{name}")).map(|text| text.and_then(clock::parse_http))
+        text(headers, &[prefix, name].concat()).map(|text| text.and_then(clock::parse_http))
     };
     Ok(ReadCondition {
-        if_match: etags(headers, &format!("{prefix}if-match"))?,
-        if_none_match: etags(headers, &format!("{prefix}if-none-match"))?,
+        if_match: etags(headers, &[prefix, "if-match"].concat())?,
+        if_none_match: etags(headers, &[prefix, "if-none-match"].concat())?,
         if_modified_since: date("if-modified-since")?,
         if_unmodified_since: date("if-unmodified-since")?,
     })
