@@ -72,6 +72,11 @@ impl Dirty {
         self.queue.is_empty()
     }
 
+    /// The batches that wait for the disk to begin.
+    pub(crate) fn queued(&self) -> impl ExactSizeIterator<Item = &Batch> {
+        self.queue.iter().map(|(_, batch)| batch.as_ref())
+    }
+
     /// Makes the batch visible and puts it in the queue.
     pub(crate) fn apply(&mut self, batch: Batch) -> Position {
         self.enqueue(batch, Position(self.visible.0 + 1))

@@ -36,4 +36,5 @@ pub(crate) use folder::{check_format as check_folder_format, is_locked};
 pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};
 pub use memory::{Flush, MemoryDisk, MemoryRows};
 pub(crate) use peek::has_other_rows;
+pub(crate) use rows::BODIES;
 pub use rows::{Batch, Change, Position, Room, Rows, RowsError, Taking, Versioned};

@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::env::Boxed;
 
+/// The first byte of keys whose values no listing needs. They lie in the log alone, however small they are.
+pub(crate) const BODIES: u8 = b'i';
+
 /// A place in the commit log. A change is durable once the log is durable up to its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position(pub u64);

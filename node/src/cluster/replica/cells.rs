@@ -27,7 +27,7 @@ use crate::storage::{Position, Rows, Versioned};
 
 /// Tables of the row store.
 pub(crate) const HEADS: u8 = b'h';
-pub(super) const INLINE_BODIES: u8 = b'i';
+pub(super) const INLINE_BODIES: u8 = crate::storage::BODIES;
 pub(super) const FLOORS: u8 = b'f';
 
 /// The rows of the node's partitions.

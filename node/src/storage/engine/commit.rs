@@ -5,6 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::gather::GATHER_MAX;
 use super::{Engine, Placed, Position, State, Step, Table, locked};
 use crate::storage::dirty::Group;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
@@ -62,7 +63,7 @@ impl Engine {
         match appended {
             Ok(placed) => {
                 if self.find_log().is_ok() {
-                    self.flushed(last, placed);
+                    self.flushed(last, group.len(), placed);
                 }
             }
             Err(AppendError::NoRoom(error)) => return self.stall(group, &error),
@@ -113,10 +114,12 @@ impl Engine {
         }
     }
 
-    fn flushed(&self, last: Position, placed: Vec<Placed>) {
+    fn flushed(&self, last: Position, batches: usize, placed: Vec<Placed>) {
         let free = self.free_bytes();
         let mut table = locked(&self.table);
-        table.dirty.flushed(last);
+        let Table { dirty, gather, .. } = &mut *table;
+        dirty.flushed(last);
+        gather.synced(batches, dirty);
         table.to_settle.push_back((last, placed));
         table.is_stalled = false;
         if let Ok(free) = free {
@@ -178,6 +181,11 @@ impl Engine {
         while table.state == State::Open && table.dirty.is_idle() {
             table = self.to_write.wait(table).unwrap_or_else(PoisonError::into_inner);
         }
+        let gathers = |table: &mut Table| table.state == State::Open && !table.gather.is_enough(&table.dirty);
+        let waited = self.to_write.wait_timeout_while(table, GATHER_MAX, gathers);
+        let (mut table, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let Table { dirty, gather, .. } = &mut *table;
+        gather.waited(dirty);
         match table.state {
             State::Open => true,
             State::Closing => !table.dirty.is_idle(),
@@ -223,7 +231,7 @@ impl Table {
 
 /// Points the index to the row, and keeps count of what each segment is still needed for.
 fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(Place, Bytes)>) -> Result<(), IndexError> {
-    let entry = row.map(|(place, value)| Entry::new(*place, value));
+    let entry = row.map(|(place, value)| Entry::new(key, *place, value));
     let old = index.set(key, entry.as_ref())?;
     if let Some(entry) = entry {
         log.gained(entry.place);

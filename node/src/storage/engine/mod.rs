@@ -13,6 +13,7 @@
 
 mod clean;
 mod commit;
+mod gather;
 mod open;
 mod replay;
 mod room;

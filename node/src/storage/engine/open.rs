@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::clean::Cleaning;
+use super::gather::Gather;
 use super::replay::replay;
 use super::{Engine, RowsConfig, State, Table, locked};
 use crate::env::Random;
@@ -106,6 +107,7 @@ impl Engine {
         let last = Position(opened.commit_counter);
         let table = Table {
             dirty: Dirty::new(last),
+            gather: Gather::default(),
             to_settle: VecDeque::new(),
             state: State::Open,
             taking: Taking::Everything,

@@ -102,7 +102,7 @@ impl Replay<'_> {
         }
         for row in commit.rows {
             let place = Place::new(commit.segment.segment, commit.start, row.offset, row.bytes)?;
-            let entry = row.change.into_value().map(|value| Entry::new(place, &value));
+            let entry = row.change.into_value().map(|value| Entry::new(&row.key, place, &value));
             if let Some(old) = self.index.set(&row.key, entry.as_ref())? {
                 let live = live.entry(old.place.segment).or_default();
                 let left = live.checked_sub(u64::from(old.place.bytes));

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use super::gather::Gather;
 use super::{Engine, Placed, Position, Room, RowsError, Taking};
 use crate::storage::dirty::{Dirty, content_bytes};
 use crate::storage::rows::{Batch, NODE_STOPS};
@@ -40,6 +41,7 @@ pub(crate) enum State {
 
 pub(super) struct Table {
     pub(crate) dirty: Dirty,
+    pub(super) gather: Gather,
     /// Durable rows on their way into the index.
     pub(crate) to_settle: VecDeque<(Position, Vec<Placed>)>,
     pub(crate) state: State,
@@ -66,9 +68,13 @@ impl Engine {
             table = self.room.wait(table).unwrap_or_else(PoisonError::into_inner);
             table.check()?;
         }
+        let is_first = table.dirty.is_idle();
         let position = table.dirty.apply(batch);
+        let wakes = is_first || table.gather.is_enough(&table.dirty);
         drop(table);
-        self.to_write.notify_one();
+        if wakes {
+            self.to_write.notify_one();
+        }
         Ok(position)
     }
 

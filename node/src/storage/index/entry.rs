@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use super::IndexError;
 use crate::storage::log::Place;
+use crate::storage::rows::BODIES;
 
-/// Values up to this size are kept in the index too. Heads of rows are smaller, bodies larger.
+/// Values up to this size are kept in the index too. Most heads of rows are smaller.
 const INDEX_VALUE_MAX_BYTES: usize = 512;
 
 /// Bits of the first byte of a slot.
@@ -17,16 +18,17 @@ const HIDES: u8 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) place: Place,
-    /// The value, when it is small.
+    /// The value, when it is small and no body.
     pub(crate) value: Option<Bytes>,
 }
 
 impl Entry {
     /// The entry for a row with that value at that place.
-    pub(crate) fn new(place: Place, value: &Bytes) -> Self {
+    pub(crate) fn new(key: &[u8], place: Place, value: &Bytes) -> Self {
+        let is_kept = value.len() <= INDEX_VALUE_MAX_BYTES && key.first() != Some(&BODIES);
         Self {
             place,
-            value: (value.len() <= INDEX_VALUE_MAX_BYTES).then(|| value.clone()),
+            value: is_kept.then(|| value.clone()),
         }
     }
 }

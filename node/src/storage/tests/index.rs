@@ -27,7 +27,7 @@ fn entry(number: u64) -> Entry {
         offset: 1,
         bytes: 2,
     };
-    Entry::new(place, &vec![7; (number % 20) as usize].into())
+    Entry::new(b"", place, &vec![7; (number % 20) as usize].into())
 }
 
 fn key(number: usize) -> Bytes {
