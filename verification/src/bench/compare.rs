@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::cell::{Cell, Measured, Operation};
 use super::peers::{Peer, Store};
-use super::system::System;
+use super::system::{System, SystemError};
 use crate::cluster::{Cluster, Fittings, Launch, Shape};
 
 const KIB: usize = 1 << 10;
@@ -52,9 +52,12 @@ pub struct Compare {
     /// Only rows whose name contains this, such as `GET` or `64 MiB`.
     #[arg(long, default_value = "", hide_default_value = true)]
     only: String,
-    /// Seconds for each store in each row.
+    /// Seconds for each store in each round.
     #[arg(long, default_value_t = 2)]
     seconds: u64,
+    /// How often the stores take turns in each row; the round with a store's median rate counts.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
     /// Where the stores keep their data; a temporary folder by default.
     #[arg(long)]
     folder: Option<PathBuf>,
@@ -114,24 +117,39 @@ impl Compare {
             });
         }
         let only_cells: Vec<Cell> = cells.iter().map(|(_, cell)| *cell).collect();
-        for system in peers.iter().flatten().map(|peer| &peer.system).chain([&trellis]) {
+        let others = peers.iter().flatten().map(|peer| &peer.system);
+        let systems: Vec<&System> = std::iter::once(&trellis).chain(others).collect();
+        for system in &systems {
             Cell::prepare(&only_cells, system).await?;
         }
         for (name, cell) in cells {
-            let own = cell.measure(&trellis).await?;
-            let mut row = format!("| {nodes} | {name} | {} | {} |", cell.clients, shown(&own));
+            let medians = self.medians(cell, &systems).await?;
+            let (own, mut others) = (&medians[0], medians[1..].iter());
+            let mut row = format!("| {nodes} | {name} | {} | {} |", cell.clients, shown(own));
             for peer in &peers {
-                row += &match peer {
+                row += &match peer.as_ref().and_then(|_| others.next()) {
                     None => " | |".to_owned(),
-                    Some(peer) => {
-                        let other = cell.measure(&peer.system).await?;
-                        format!(" {} | {:.1} |", shown(&other), own.rate() / other.rate())
-                    }
+                    Some(other) => format!(" {} | {:.2} |", shown(other), own.rate() / other.rate()),
                 };
             }
             println!("{row}");
         }
         Ok(())
+    }
+
+    /// One result for each system. They take turns, so that a slow spell of the machine does not fall on one alone.
+    async fn medians(&self, cell: Cell, systems: &[&System]) -> Result<Vec<Measured>, SystemError> {
+        let mut all = vec![Vec::new(); systems.len()];
+        for _ in 0..self.rounds {
+            for (system, rounds) in systems.iter().zip(&mut all) {
+                rounds.push(cell.measure(system).await?);
+            }
+        }
+        let median = |mut rounds: Vec<Measured>| {
+            rounds.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
+            rounds.swap_remove(rounds.len() / 2)
+        };
+        Ok(all.into_iter().map(median).collect())
     }
 
     fn program(&self, store: Store) -> Option<PathBuf> {
