@@ -34,7 +34,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A certificate of {{ $labels.instance }} ends within a week, or clients refuse it already"
-          runbook: "`journalctl -u trellis` there says which; renew it: docs/tls.md"
+          runbook: "`journalctl -u trellis` there says which; renew it: docs/install/tls.md"
 
       - alert: TrellisNodeAway
         expr: min by (node, zone) (trellis_node_connected) == 0

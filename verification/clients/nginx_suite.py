@@ -39,7 +39,7 @@ http {{
 
 def documented():
     """The block of the guide, for the store at hand."""
-    guide = "".join(page.read_text() for page in DOCS.glob("*.md"))
+    guide = "".join(page.read_text() for page in DOCS.rglob("*.md"))
     blocks = [block for block in re.findall(r"```nginx\n(.*?)```", guide, re.DOTALL) if "proxy_pass" in block]
     assert len(blocks) == 1, f"the guide has {len(blocks)} configurations of nginx"
     here = "http://127.0.0.1:3900"

@@ -57,7 +57,7 @@ const CLOSING: &str = "\
 - Objects belong to the owner of their bucket, no matter who uploads them, as in new buckets on AWS. With the ownership
   `ObjectWriter` or `BucketOwnerPreferred` they belong to who uploads them; but the owner of the bucket keeps all rights to
   them, and listings name no other owner. Unless the ownership is `BucketOwnerEnforced`, access control lists count.
-  [Who may do what](access.md#policies) has the details.
+  [Who may do what](buckets/access.md#policies) has the details.
 - Keys are kept byte for byte. A listing that contains control characters needs `encoding-type=url` to be XML that every
   parser reads, as on AWS; the SDKs ask for it by themselves.
 - Objects are not versioned: the version id of each is `null`.
@@ -147,11 +147,11 @@ const NOTES: &[(&str, &str)] = &[
     ("PutBucketLogging", "no logs"),
     (
         "PutBucketNotificationConfiguration",
-        "to webhooks, as queues: see [events](events.md)",
+        "to webhooks, as queues: see [events](buckets/events.md)",
     ),
     (
         "PutBucketPolicy",
-        "what is not understood is refused; see [policies](access.md#policies)",
+        "what is not understood is refused; see [policies](buckets/access.md#policies)",
     ),
     ("PutBucketRequestPayment", "`BucketOwner`"),
     ("PutBucketTagging", "up to 50 tags"),

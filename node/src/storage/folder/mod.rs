@@ -13,7 +13,7 @@ use crate::advice::advice;
 use crate::env::ownership::{create_folders, follow};
 use block_folders::BlockFolderError;
 
-/// The newest format of the data folder. What each brought, and how to make another one: `docs/formats.md`. A folder gets it when
+/// The newest format of the data folder. What each brought, and how to make another one: `docs/install/formats.md`. A folder gets it when
 /// the first row comes that needs it ([`enter_format`]); until then older programs can go on with the folder.
 pub const FOLDER_FORMAT: u32 = 6;
 /// The oldest format that is read, and that of new folders.
