@@ -29,7 +29,7 @@ impl Gather {
             || dirty.queued().map(content_bytes).sum::<usize>() >= ENOUGH_BYTES
     }
 
-    /// The wait is over. If too few came, the next group waits for no more than these.
+    /// The wait is over. If too few came, the next group waits for fewer than these.
     pub(super) fn waited(&mut self, dirty: &Dirty) {
         if !self.is_enough(dirty) {
             self.writers = (2 * dirty.queued().len()).saturating_sub(1);
@@ -39,5 +39,34 @@ impl Gather {
     /// A group of so many batches was synced.
     pub(super) fn synced(&mut self, batches: usize, dirty: &Dirty) {
         self.writers = self.writers.max(batches + dirty.queued().len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::rows::Change;
+
+    fn queue(batches: usize, bytes: usize) -> Dirty {
+        let mut dirty = Dirty::default();
+        for _ in 0..batches {
+            dirty.apply(vec![("key".into(), Change::Put(vec![0; bytes].into()))]);
+        }
+        dirty
+    }
+
+    #[test]
+    fn a_group_waits_for_half_of_many_writers_until_they_stay_away() {
+        let mut gather = Gather::default();
+        let wanted = |gather: &Gather, bytes| (1..100).find(|batches| gather.is_enough(&queue(*batches, bytes)));
+        for (synced, queued, batches) in [(1, 0, 1), (4, 3, 1), (7, 5, 6), (1, 0, 6), (500, 0, 16)] {
+            gather.synced(synced, &queue(queued, 1));
+            assert_eq!(wanted(&gather, 1), Some(batches));
+        }
+        assert_eq!(wanted(&gather, ENOUGH_BYTES), Some(1));
+        for (came, batches) in [(16, 16), (9, 8), (1, 1)] {
+            gather.waited(&queue(came, 1));
+            assert_eq!(wanted(&gather, 1), Some(batches));
+        }
     }
 }
