@@ -15,6 +15,7 @@ pub mod console;
 #[cfg(test)]
 pub(crate) mod encodings;
 pub mod layout;
+pub(crate) mod metrics;
 mod port;
 mod refusal;
 mod socket;

@@ -5,11 +5,13 @@
 //! the seed and a crash is the end of every task that was spawned.
 
 pub(crate) mod advice;
+pub mod logging;
 pub(crate) mod ownership;
 mod real;
 pub mod secret_file;
 pub(crate) mod seeded;
 pub(crate) mod sync;
+pub(crate) mod text;
 
 use std::fmt;
 use std::future::Future;

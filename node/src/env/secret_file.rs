@@ -9,7 +9,7 @@ use rustix::fs::stat;
 
 use super::ownership::{folder_of, follow};
 use crate::advice::advice;
-use crate::text;
+use crate::env::text;
 
 /// Permission bits that let anyone but the owner touch a file.
 const FOREIGN_ACCESS_BITS: u32 = 0o077;

@@ -11,9 +11,9 @@ use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
 use trellis_s3api::tls::Certificates;
 
+use crate::admin::metrics::Metrics;
 use crate::admin::{AdminPages, Observer};
 use crate::env::Env;
-use crate::metrics::Metrics;
 use crate::store::ClusterStore;
 
 /// With the clock, the health and the metrics of the node.

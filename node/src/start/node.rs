@@ -13,6 +13,8 @@ use trellis_spec::layout::{Knowledge, Layout, LayoutVersion};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 
+pub use crate::admin::metrics::MetricsPort;
+use crate::admin::metrics::{self, Metrics};
 use crate::admin::{self, AdminPages, AdminServer, Disks, MeasuredFolders, Observer, Seen, SocketError};
 use crate::advice::advice;
 use crate::cluster::{
@@ -27,8 +29,6 @@ use crate::front::{self, Door, Ports};
 use crate::joining::Invitations;
 use crate::link::{ClusterSecret, Mesh, MeshConfig, Network, PeerId};
 use crate::membership::{Hint, Membership, Start};
-pub use crate::metrics::MetricsPort;
-use crate::metrics::{self, Metrics};
 use crate::storage::{BlockFiles, BlockSetup, DiskRows, DiskWatch, OpenError, Opened, Rows, RowsError};
 use crate::store::{ClusterStore, SecretWrapping};
 use crate::trace::{TraceFiles, TraceSettings};

@@ -10,11 +10,11 @@ use trellis_s3api::tls::UnusableCertificate;
 use super::first_layout::Beginning;
 use super::operator::make_operator;
 use super::preflight;
+use crate::admin::metrics::MetricsPort;
 use crate::config::{ADMIN_PORT, AdminListen, Config, ConfigError, kept_layout};
 use crate::env::{Boxed, Env};
 use crate::folder::NodeFolder;
 use crate::front::{AdminPort, Ports};
-use crate::metrics::MetricsPort;
 use crate::node::{Node, Setup, StartError, listen};
 use crate::store::{Imported, NewKey};
 

@@ -10,14 +10,12 @@ pub(crate) mod disks;
 mod engine;
 mod files;
 mod folder;
-mod folder_syncs;
 mod index;
 pub(crate) mod log;
 mod memory;
 mod peek;
 mod progress;
 mod rows;
-mod sled_index;
 #[cfg(test)]
 mod tests;
 

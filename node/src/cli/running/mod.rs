@@ -9,7 +9,7 @@ use std::io;
 use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::logging::{self, BadFilter, LogFormat};
+use crate::env::logging::{self, BadFilter, LogFormat};
 pub(super) use crate::start::runtime::runtime;
 
 /// Options of the log.

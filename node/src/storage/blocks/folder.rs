@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
+use super::folder_syncs::FolderSyncs;
 use super::naming::name_of;
 use super::packing::{Form, Packing};
 use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::storage::files::{Files, OpenFor, is_full, parent, renew_folder};
 use crate::storage::folder::OpenError;
-use crate::storage::folder_syncs::FolderSyncs;
 use cached::Buffers;
 
 const INCOMING_FOLDER: &str = "incoming";

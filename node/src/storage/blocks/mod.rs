@@ -1,6 +1,7 @@
 //! The block store of one node: immutable blocks named by their content.
 
 pub(super) mod folder;
+mod folder_syncs;
 pub(super) mod naming;
 pub(crate) mod packing;
 

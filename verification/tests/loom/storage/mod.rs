@@ -7,7 +7,7 @@ mod dirty;
 mod engine;
 #[path = "../../../../node/src/storage/files.rs"]
 mod files;
-#[path = "../../../../node/src/storage/folder_syncs.rs"]
+#[path = "../../../../node/src/storage/blocks/folder_syncs.rs"]
 mod folder_syncs;
 #[path = "../../../../node/src/storage/index/mod.rs"]
 mod index;

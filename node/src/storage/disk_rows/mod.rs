@@ -1,5 +1,7 @@
 //! Rows on disk, the real thing: an [`Engine`] with a thread for each of its three steps.
 
+mod sled_index;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +13,6 @@ use super::engine::{Engine, Opened, RowsConfig};
 use super::files::{Files, RealFiles};
 use super::folder::{self, DataFolder, OpenError, format_of};
 use super::rows::{Batch, Position, Room, Rows, RowsError, Taking, Versioned};
-use super::sled_index;
 use crate::env::{Boxed, Random};
 
 const ROWS_FOLDER: &str = "rows";

@@ -8,9 +8,9 @@ use crate::admin::encodings::status;
 use crate::admin::layout::encodings::layout;
 use crate::testing::fuzzing::Choices;
 
-const MANUAL: &str = include_str!("../../../docs/monitoring.md");
-const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yaml");
-const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard.json");
+const MANUAL: &str = include_str!("../../../../docs/monitoring.md");
+const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.yaml");
+const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 
 /// The names of all numbers: nothing is left out of one of many nodes that nobody chose.
 fn told() -> BTreeSet<String> {

@@ -3,7 +3,7 @@
 //! On a journaling file system the first sync of a round commits every rename before it, and the others find nothing to
 //! do; one after the other is therefore cheaper than all at once.
 
-use super::files::Files;
+use crate::storage::files::Files;
 use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::collections::BTreeSet;
 use std::io;

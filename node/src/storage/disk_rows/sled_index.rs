@@ -10,11 +10,11 @@ use std::{fs, io, panic};
 
 use bytes::Bytes;
 
-use super::engine::{INDEX_FOLDER, RowsConfig, closed_at};
-use super::files::{Files, RealFiles};
-use super::folder::OpenError;
-use super::index::{Checkpoint, Entry, Index, IndexError};
-use super::log::Place;
+use crate::storage::engine::{INDEX_FOLDER, RowsConfig, closed_at};
+use crate::storage::files::{Files, RealFiles};
+use crate::storage::folder::OpenError;
+use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
+use crate::storage::log::Place;
 
 /// Of what sled makes in its folder.
 const SLED_NAMES: [&str; 3] = ["blobs", "conf", "db"];
