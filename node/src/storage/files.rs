@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags, XattrFlags, fadvise, fallocate, fgetxattr, fsetxattr, stat, statvfs};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, fgetxattr, fsetxattr, stat, statvfs};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::env::ownership::{follow, follow_folder};
@@ -90,8 +90,6 @@ pub(crate) trait FileHandle: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     /// Returns when content and length are on disk.
     fn sync_data(&self) -> io::Result<()>;
-    /// Lets the kernel use the memory of what was synced for something else.
-    fn evict(&self) {}
     /// The checksums that were kept beside the file; nothing where the file system cannot, or none were.
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
@@ -301,11 +299,6 @@ impl FileHandle for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
-    }
-
-    fn evict(&self) {
-        // It is only advice.
-        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
     }
 
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {

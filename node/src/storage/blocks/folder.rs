@@ -34,9 +34,6 @@ const INCOMING_FOLDER: &str = "incoming";
 const DAMAGED_FOLDER: &str = "damaged";
 /// Comes and goes when a folder is renewed.
 const SCRATCH_FILE: &str = "folder.new";
-/// Blocks of this size that are written beside others leave the page cache at once. A backup then goes through the same few pages
-/// again and again: that takes less time than to get new ones, and pushes out nothing that is read.
-const BULK_BYTES: usize = 1 << 20;
 /// The second level has one hexadecimal digit.
 const LEAVES: [&str; 16] = [
     "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f",
@@ -206,9 +203,6 @@ impl BlockFolder {
             // They save readers time, and that is all.
             let _ = file.keep_sums(&stretches::sums(block.data()));
             file.sync_data()?;
-            if data.len() >= BULK_BYTES && self.unsynced().len() > 1 {
-                file.evict();
-            }
             self.files.rename(&incoming, &self.path(block.name(), form))?;
             // There is one in the other form if it cannot be read.
             self.remove_if_there(&self.path(block.name(), form.other()))
