@@ -308,6 +308,14 @@ fn make_new(body: &mut [u8]) {
 }
 
 impl Measured {
+    /// The round with the median rate, and the failures of all rounds.
+    pub(super) fn median(mut rounds: Vec<Measured>) -> Measured {
+        rounds.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
+        let mut median = rounds.swap_remove(rounds.len() / 2);
+        median.times.failed += rounds.iter().map(Measured::failed).sum::<u64>();
+        median
+    }
+
     /// Operations a second.
     pub fn rate(&self) -> f64 {
         self.times.count() as f64 / self.elapsed.as_secs_f64()

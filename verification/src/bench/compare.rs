@@ -145,11 +145,7 @@ impl Compare {
                 rounds.push(cell.measure(system).await?);
             }
         }
-        let median = |mut rounds: Vec<Measured>| {
-            rounds.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
-            rounds.swap_remove(rounds.len() / 2)
-        };
-        Ok(all.into_iter().map(median).collect())
+        Ok(all.into_iter().map(Measured::median).collect())
     }
 
     fn program(&self, store: Store) -> Option<PathBuf> {
