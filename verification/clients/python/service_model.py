@@ -11,7 +11,7 @@ from importlib import metadata, resources
 from typing import Any
 
 HEAD = """\
-# The names that Amazon S3 gives to operations, headers, parameters and errors. `verification/clients/service_model.py`
+# The names that Amazon S3 gives to operations, headers, parameters and errors. `verification/clients/python/service_model.py`
 # made this file of the service model in botocore {version} (https://github.com/boto/botocore); don't edit it.
 # Botocore is Copyright 2012-2022 Amazon.com, Inc. or its affiliates, all rights reserved, and licensed under the Apache
 # License, Version 2.0 (see LICENSE-APACHE). Only names were taken over, and put into another form.

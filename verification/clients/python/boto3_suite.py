@@ -400,7 +400,7 @@ def listing():
 
 @check("what S3 knows is what the installed botocore knows")
 def known():
-    file = pathlib.Path(service_model.__file__).parents[2] / "s3api/src/routing/service-model.txt"
+    file = pathlib.Path(service_model.__file__).parents[3] / "s3api/src/routing/service-model.txt"
     ours, theirs = file.read_text().splitlines(), service_model.service_model().splitlines()
     changes = [line for line in difflib.unified_diff(ours, theirs, lineterm="", n=0) if line[0] in "+-"]
     assert not changes, f"run `python {service_model.__file__} > {file}` and see what is new: {changes}"
