@@ -32,7 +32,19 @@ pub mod tags;
 pub use error::StoreError;
 pub use front::portal;
 pub use http::connection::{network, port, proxy, tls};
-pub use store::{ObjectStore, conformance, memory};
+pub use store::ObjectStore;
+
+#[deprecated(note = "use `store::conformance`")]
+#[doc(hidden)]
+pub mod conformance {
+    pub use crate::store::conformance::*;
+}
+
+#[deprecated(note = "use `store::memory`")]
+#[doc(hidden)]
+pub mod memory {
+    pub use crate::store::memory::*;
+}
 
 #[deprecated(note = "use `object::condition`")]
 #[doc(hidden)]

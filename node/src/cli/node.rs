@@ -37,7 +37,7 @@ pub(super) enum Node {
 #[command(after_help = "Example:\n  trellis node init --data /var/lib/trellis")]
 pub(super) struct Init {
     #[command(flatten)]
-    place: Place,
+    place: FolderArgs,
 }
 
 /// Prints the id of a node, as initial_layout wants it: its public key and the id of its disk.
@@ -45,7 +45,7 @@ pub(super) struct Init {
 #[command(after_help = "Example:\n  trellis node id --data /var/lib/trellis")]
 pub(super) struct Id {
     #[command(flatten)]
-    place: Place,
+    place: FolderArgs,
 }
 
 /// Lists the nodes that a running node knows: those of the layout, and those that wait for a role.
@@ -121,7 +121,7 @@ struct Introduced {
 struct NotIntroduced;
 
 #[derive(Debug, Args)]
-struct Place {
+struct FolderArgs {
     /// The node's data folder.
     #[arg(long, value_name = "DIR", env = DATA_VARIABLE)]
     data: PathBuf,
@@ -225,7 +225,7 @@ fn node_table(nodes: &[NodeStatus]) -> String {
     table(["NODE", "HOST", "ADDRESS", "STATE", "ROLE"], nodes.iter().map(row))
 }
 
-impl Place {
+impl FolderArgs {
     fn print(&self, name: NodeName) -> CliResult {
         print(self.json, &json!({ "id": name }), || name.to_string())
     }

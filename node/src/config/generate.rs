@@ -96,12 +96,12 @@ pub enum GenerateError {
 struct Planned {
     name: String,
     id: NodeName,
-    place: Place,
+    place: PlannedNode,
 }
 
 /// Where it will be.
 #[derive(Debug)]
-struct Place {
+struct PlannedNode {
     s3: SocketAddr,
     links: SocketAddr,
     admin: Option<SocketAddr>,
@@ -121,7 +121,7 @@ pub fn generate(env: &Env, wanted: &Generation) -> Result<Generated, GenerateErr
     let admin = wanted.admin.map(|first| neighbours(first, wanted.nodes)).transpose()?;
     let admin = admin.into_iter().flatten().map(Some).chain(std::iter::repeat(None));
     let places = (1..).zip(s3.into_iter().zip(links).zip(admin));
-    let places = places.map(|(number, ((s3, links), admin))| Place {
+    let places = places.map(|(number, ((s3, links), admin))| PlannedNode {
         s3,
         links,
         admin,
@@ -144,7 +144,7 @@ pub fn generate_for_hosts(env: &Env, wanted: &HostsGeneration) -> Result<Generat
         Err(_) => format!("{host}:{port}"),
     };
     let endpoints = hosts.iter().map(|host| format!("http://{}", at(host, s3.port())));
-    let places = hosts.iter().map(|host| Place {
+    let places = hosts.iter().map(|host| PlannedNode {
         s3: *s3,
         links: *links,
         admin: None,
@@ -154,7 +154,12 @@ pub fn generate_for_hosts(env: &Env, wanted: &HostsGeneration) -> Result<Generat
     write(env, folder, endpoints.collect(), places.collect())
 }
 
-fn write(env: &Env, folder: &Path, endpoints: Vec<String>, places: Vec<Place>) -> Result<Generated, GenerateError> {
+fn write(
+    env: &Env,
+    folder: &Path,
+    endpoints: Vec<String>,
+    places: Vec<PlannedNode>,
+) -> Result<Generated, GenerateError> {
     check_no_node(folder)?;
     create_folders(folder).map_err(|source| GenerateError::Folder {
         folder: folder.to_owned(),
@@ -270,7 +275,7 @@ mod tests {
         any.prop_map(|((key, disk, ip), [s3, links, admin])| Planned {
             name: format!("node-{links}"),
             id: NodeName { key: PeerId(key), disk },
-            place: Place {
+            place: PlannedNode {
                 s3: SocketAddr::new(ip, s3),
                 links: SocketAddr::new(ip, links),
                 admin: (admin % 2 == 0).then(|| SocketAddr::new(ip, admin)),

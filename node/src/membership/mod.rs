@@ -320,7 +320,7 @@ fn read(file: &PathBuf) -> Written {
         return Written::default();
     };
     serde_json::from_str(&text).unwrap_or_else(|error| {
-        tracing::warn!(file = %file.display(), %error, "where other nodes are cannot be read; it is learned anew");
+        tracing::warn!(file = %file.display(), %error, "where other nodes are cannot be read; it is learned again");
         Written::default()
     })
 }

@@ -23,7 +23,7 @@ use crate::storage::CachedBlock;
 /// A piece of a body, and where it is in the stream that it was encrypted as, if it was.
 struct Segment {
     piece: Piece,
-    place: Option<Place>,
+    place: Option<StreamPosition>,
 }
 
 /// Bytes at hand, or a stretch of a block.
@@ -35,7 +35,7 @@ enum Piece {
 /// A segment that can be given out.
 struct Fetched {
     source: Source,
-    place: Option<Place>,
+    place: Option<StreamPosition>,
 }
 
 enum Source {
@@ -44,7 +44,7 @@ enum Source {
 }
 
 #[derive(Clone, Copy)]
-struct Place {
+struct StreamPosition {
     stream: Stream,
     offset: u64,
 }
@@ -134,7 +134,7 @@ fn give(
             };
             let length = bytes.len() as u64;
             let bytes = match (key, &mut fetched.place) {
-                (Some(key), Some(Place { stream, offset })) => {
+                (Some(key), Some(StreamPosition { stream, offset })) => {
                     let at = *offset;
                     *offset += length;
                     key.decrypt(*stream, at, bytes)
@@ -177,7 +177,7 @@ impl Source {
 /// The same pieces, as those of one stream from `offset` on, unless they belong to a part with a stream of its own.
 fn in_stream(segments: Segments, stream: Stream, mut offset: u64) -> Segments {
     Box::pin(segments.map_ok(move |Segment { piece, place }| {
-        let here = Place { stream, offset };
+        let here = StreamPosition { stream, offset };
         offset += piece.length();
         Segment {
             piece,

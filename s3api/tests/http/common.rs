@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use trellis_s3api::bucket::BucketCreation;
 use trellis_s3api::front::{FrontDoor, FrontDoorConfig, WallTime};
-use trellis_s3api::memory::MemoryStore;
 use trellis_s3api::object::hex;
+use trellis_s3api::store::memory::MemoryStore;
 
 /// The clock of the server stands still at this moment: 2013-05-24 00:00:00.
 pub(crate) const NOW: i64 = 1_369_353_600;

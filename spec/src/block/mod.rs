@@ -31,6 +31,12 @@ mod storing;
 mod sync;
 
 pub use inquiry::{Dead, Finding, Inquiry, Names, Proposed};
-pub use removal::{Dropped, Held, Mark, UploadFate, dropped, dropped_for, let_go, proposed_until, removable};
+pub use removal::{Dropped, Held, Mark, UploadFate, drop_reference, dropped, dropped_for, proposed_until, removable};
 pub use storing::{Brought, Data, KeepEvent, Kept, Placed, Placing, StoreStep, Stored, Storing};
 pub use sync::{Pulled, Pulling};
+
+#[deprecated(note = "use `drop_reference`")]
+#[doc(hidden)]
+pub fn let_go(others: bool, now_us: u64) -> Dropped {
+    drop_reference(others, now_us)
+}

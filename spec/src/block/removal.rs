@@ -46,14 +46,14 @@ pub fn dropped(reference: &BlockReference, dead: &Dead, others: bool, now_us: u6
 /// The same for what was proved to be dead.
 pub fn dropped_for(reference: &BlockReference, dead: &Proposed, others: bool, now_us: u64) -> Dropped {
     if dead.covers(reference) {
-        let_go(others, now_us)
+        drop_reference(others, now_us)
     } else {
         Dropped::Kept
     }
 }
 
 /// What takes the place of a reference that goes.
-pub fn let_go(others: bool, now_us: u64) -> Dropped {
+pub fn drop_reference(others: bool, now_us: u64) -> Dropped {
     if others {
         Dropped::Gone
     } else {

@@ -266,12 +266,12 @@ mod tests {
         assert_eq!((two.version, two.previous), (LayoutVersion(2), one.hash()));
         assert_eq!(two.check(Some(&one)), Ok(()));
         assert!(two.row_partitions().all(|partition| !two.holds(NodeId(7), partition)));
-        let anew = Layout {
+        let other = Layout {
             assignment: first(two.wanted(), 64).unwrap().assignment,
             ..two.clone()
         };
-        assert_ne!(anew.assignment, two.assignment);
-        assert!(anew.check(Some(&one)).is_err());
+        assert_ne!(other.assignment, two.assignment);
+        assert!(other.check(Some(&one)).is_err());
     }
 
     #[test]

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::block::{
-    Brought, Data, Dropped, Held, Kept, Mark, Placing, Pulled, Pulling, StoreStep, Storing, dropped_for, let_go,
-    proposed_until, removable,
+    Brought, Data, Dropped, Held, Kept, Mark, Placing, Pulled, Pulling, StoreStep, Storing, drop_reference,
+    dropped_for, proposed_until, removable,
 };
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Partition;
@@ -93,7 +93,7 @@ impl Blocks {
         }
         let expected = match &step.why {
             Release::Dead(subject) => dropped_for(reference, subject, step.others, step.now_us),
-            Release::Left => let_go(step.others, step.now_us),
+            Release::Left => drop_reference(step.others, step.now_us),
         };
         if expected != step.dropped {
             return differs(&gone(expected), &gone(step.dropped));

@@ -10,12 +10,12 @@ use crate::cluster::{DiskSeen, DiskState};
 use crate::storage::Taking;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Place {
+struct FolderLabels {
     folder: String,
 }
 
-fn place(folder: &str) -> Place {
-    Place {
+fn place(folder: &str) -> FolderLabels {
+    FolderLabels {
         folder: folder.to_owned(),
     }
 }

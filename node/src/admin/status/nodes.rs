@@ -19,7 +19,7 @@ const NO_ADDRESS: &str = "its address is not known: once it runs it tells where 
 const ID_DIGITS: usize = 16;
 
 /// A node that a layout names, or that is known otherwise.
-struct Found<'a> {
+struct ListedNode<'a> {
     name: NodeName,
     member: Option<&'a Member>,
     host: Option<String>,
@@ -32,8 +32,8 @@ pub(crate) fn nodes(knowledge: &Knowledge, known: &[Known], mine: &Contact, peer
     let Some(newest) = knowledge.newest() else {
         return Vec::new();
     };
-    let mut found: BTreeMap<NodeName, Found<'_>> = BTreeMap::new();
-    let of = |name, state, host| Found {
+    let mut found: BTreeMap<NodeName, ListedNode<'_>> = BTreeMap::new();
+    let of = |name, state, host| ListedNode {
         name,
         member: None,
         host,
@@ -56,7 +56,7 @@ pub(crate) fn nodes(knowledge: &Knowledge, known: &[Known], mine: &Contact, peer
     }
     let names: BTreeMap<PeerId, NodeName> = found.keys().map(|name| (name.key, *name)).collect();
     let peers: BTreeMap<PeerId, &PeerStatus> = peers.iter().map(|status| (status.peer, status)).collect();
-    let status = |found: Found<'_>| {
+    let status = |found: ListedNode<'_>| {
         let peer = peers.get(&found.name.key).copied();
         let no_role = NoRole::of(knowledge, found.name.id());
         let answered_by = peer.and_then(|peer| peer.taken.as_ref()).map(|taken| {
@@ -106,7 +106,7 @@ pub fn elsewhere(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Opti
     ))
 }
 
-fn node_status(found: Found<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
+fn node_status(found: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
     let mut status = NodeStatus {
         id: found.name.to_string(),
         role: found.member.map_or(NodeRole::None, |member| NodeRole::of(member.role)),
@@ -261,7 +261,7 @@ mod tests {
             control: lane.clone(),
             bulk: lane,
         };
-        let found = || Found {
+        let found = || ListedNode {
             name: name(2),
             member: None,
             host: None,

@@ -20,7 +20,7 @@ use crate::admin::{Client, HealthState, Status};
 use crate::config::{Config, parse_listen};
 use crate::env::Env;
 use crate::folder::disk_size;
-use crate::joining::{Newcomer, Place, node_of, own_address};
+use crate::joining::{Installation, Newcomer, node_of, own_address};
 use crate::size::parse_bytes;
 use crate::start::server;
 
@@ -67,7 +67,7 @@ struct Machine {
 }
 
 impl Machine {
-    fn place(&self) -> Result<Place, Box<dyn std::error::Error + Send + Sync>> {
+    fn place(&self) -> Result<Installation, Box<dyn std::error::Error + Send + Sync>> {
         let is_root = rustix::process::geteuid().is_root();
         let data = match &self.data {
             Some(data) => std::path::absolute(data)?,
@@ -79,7 +79,7 @@ impl Machine {
             None if is_root && self.data.is_none() => CONFIG_OF_ROOT.into(),
             None => data.with_file_name("trellis.toml"),
         };
-        Ok(Place {
+        Ok(Installation {
             config,
             data,
             s3: self.s3,
@@ -92,7 +92,7 @@ impl Machine {
     }
 
     /// The node of this machine; it is made if there is none.
-    fn newcomer(&self, env: &Env, place: &Place) -> Result<Newcomer, Box<dyn std::error::Error + Send + Sync>> {
+    fn newcomer(&self, env: &Env, place: &Installation) -> Result<Newcomer, Box<dyn std::error::Error + Send + Sync>> {
         place.check()?;
         let folder = node_of(env, place)?;
         let capacity = self.capacity.or_else(|| disk_size::total_bytes([place.data.as_path()]));
@@ -120,7 +120,7 @@ impl Machine {
     fn run<F: Future<Output = CliResult>>(
         &self,
         runtime: &Runtime,
-        place: &Place,
+        place: &Installation,
         meanwhile: impl FnOnce(Client) -> F,
     ) -> CliResult {
         if self.prepare {

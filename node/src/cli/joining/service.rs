@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{DATA_OF_ROOT, POLL};
 use crate::admin::Client;
 use crate::cli::terminal::asking::CONFIG_OF_ROOT;
-use crate::joining::Place;
+use crate::joining::Installation;
 
 /// As deploy/trellis.service is called where it is installed.
 const SERVICE: &str = "trellis.service";
@@ -17,13 +17,13 @@ const SYSTEMD: &str = "/run/systemd/system";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Is there a service that runs the node whose files these are?
-pub(super) fn runs(place: &Place) -> bool {
+pub(super) fn runs(place: &Installation) -> bool {
     let is_its_place = place.config == Path::new(CONFIG_OF_ROOT) && place.data == Path::new(DATA_OF_ROOT);
     is_its_place && Path::new(SYSTEMD).exists() && systemctl(&["cat", SERVICE]).is_ok()
 }
 
 /// Starts it, now and whenever the machine starts, and connects to its node.
-pub(super) async fn start(place: &Place) -> Result<Client, String> {
+pub(super) async fn start(place: &Installation) -> Result<Client, String> {
     systemctl(&["enable", "--now", SERVICE])?;
     let mut waited = Duration::ZERO;
     loop {

@@ -15,13 +15,13 @@ const BAR: u64 = 24;
 
 /// Where progress is shown. A line that changes is wiped at the end.
 pub(crate) struct Progress {
-    place: Place,
+    place: Sink,
     width: usize,
     shown: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Sink {
     Terminal,
     Log,
 }
@@ -42,8 +42,8 @@ pub(crate) struct Step<'a> {
 impl Progress {
     pub(crate) fn new() -> Self {
         let place = match io::stderr().is_terminal() {
-            true => Place::Terminal,
-            false => Place::Log,
+            true => Sink::Terminal,
+            false => Sink::Log,
         };
         Progress {
             place,
@@ -58,9 +58,9 @@ impl Progress {
         let mut out = io::stderr().lock();
         let width = line.chars().count();
         let _ = match self.place {
-            Place::Terminal => write!(out, "\r{line:0$}", self.width.max(width)).and_then(|()| out.flush()),
-            Place::Log if self.shown.is_multiple_of(LINE_EVERY_POLLS) => writeln!(out, "{line}"),
-            Place::Log => Ok(()),
+            Sink::Terminal => write!(out, "\r{line:0$}", self.width.max(width)).and_then(|()| out.flush()),
+            Sink::Log if self.shown.is_multiple_of(LINE_EVERY_POLLS) => writeln!(out, "{line}"),
+            Sink::Log => Ok(()),
         };
         self.width = width;
         self.shown += 1;
@@ -69,7 +69,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.place == Place::Terminal && self.width > 0 {
+        if self.place == Sink::Terminal && self.width > 0 {
             let _ = write!(io::stderr(), "\r{:1$}\r", "", self.width);
         }
     }

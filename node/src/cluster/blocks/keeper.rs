@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::oneshot;
-use trellis_spec::block::{Brought, Data, Dead, Dropped, Held, KeepEvent, Kept, StoreStep, dropped, let_go, removable};
+use trellis_spec::block::{
+    Brought, Data, Dead, Dropped, Held, KeepEvent, Kept, StoreStep, drop_reference, dropped, removable,
+};
 use trellis_spec::layout::Partition;
 use trellis_spec::leaves::Extent;
 use trellis_spec::peer::Answer;
@@ -434,7 +436,7 @@ impl Inner {
             return Ok(false);
         }
         let others = self.references.has_others(partition, reference)?;
-        let dropped = let_go(others, now_us);
+        let dropped = drop_reference(others, now_us);
         self.remove(partition, reference, dropped)?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {

@@ -67,7 +67,7 @@ impl LocalReference {
 
 /// What a look found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct Scanned {
     /// References that there were.
     pub(crate) references: u64,
     /// Blocks that were here.
@@ -76,7 +76,7 @@ pub(crate) struct Found {
     pub(crate) bytes: u64,
 }
 
-impl Found {
+impl Scanned {
     /// How many blocks are here by now, and how many bytes they take, if there are so many references.
     pub(crate) fn now(&self, references: u64) -> (u64, u64) {
         let part = |of: u64| u128::from(of) * u128::from(references) / u128::from(self.references.max(1));
@@ -107,7 +107,7 @@ enum Look {
     Done {
         /// Until this moment, what it found is taken to be so.
         pays_until: Duration,
-        found: Found,
+        found: Scanned,
     },
 }
 
@@ -124,7 +124,7 @@ pub(crate) struct ScanGuard<'a> {
 #[derive(Debug)]
 pub(crate) enum Turn<'a> {
     /// There is no need to look: all but those of which the node is not sure were here a while ago.
-    Seen(Found),
+    Seen(Scanned),
     /// Look.
     Scan(ScanGuard<'a>),
     /// Somebody else is looking.
@@ -171,7 +171,7 @@ impl DiskScans {
 
 impl ScanGuard<'_> {
     /// The look is over, and found what the node does not know by itself to be missing.
-    pub(crate) fn done(self, now: Duration, found: Found) {
+    pub(crate) fn done(self, now: Duration, found: Scanned) {
         let took = now.saturating_sub(self.began);
         let done = Look::Done {
             pays_until: now.saturating_add(took.saturating_mul(REST)),

@@ -33,10 +33,10 @@ pub struct Absence {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct Contact(Mutex<Found>);
+pub(crate) struct Contact(Mutex<ContactState>);
 
 #[derive(Debug, Default)]
-struct Found {
+struct ContactState {
     /// Since when.
     away: BTreeMap<NodeId, Duration>,
     failed_at: Option<Duration>,
@@ -86,7 +86,7 @@ impl Contact {
         found.away.iter().map(absence).collect()
     }
 
-    fn found(&self) -> MutexGuard<'_, Found> {
+    fn found(&self) -> MutexGuard<'_, ContactState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

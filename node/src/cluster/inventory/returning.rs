@@ -19,7 +19,7 @@ pub(crate) struct Returning(Mutex<ByTime>);
 
 /// What a round finds.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct Findings {
     /// Blocks that wait for the end of their grace.
     marked: BTreeMap<u64, u64>,
     /// Blocks whose versions were all seen to be replaced.
@@ -44,7 +44,7 @@ impl Returning {
     }
 }
 
-impl Found {
+impl Findings {
     /// A walk over marks begins.
     pub(crate) fn begin_marks(&mut self) {
         self.marked.clear();
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_block_comes_back_when_the_last_of_its_versions_is_gone() {
-        let (mut found, block) = (Found::default(), |number| BlockName([number; 32]));
+        let (mut found, block) = (Findings::default(), |number| BlockName([number; 32]));
         found.mark(block(0), 1);
         found.begin_marks();
         found.mark(block(1), 1_500_000);

@@ -27,7 +27,7 @@ use super::fencing::{Refused, RequestContext};
 use super::sums::Sum;
 use super::writer::READ_ROWS;
 use crate::cluster::blocks::keeper::KeeperError;
-use crate::cluster::blocks::presence::{Found, Turn};
+use crate::cluster::blocks::presence::{Scanned, Turn};
 use crate::cluster::blocks::references::Referred;
 use crate::cluster::common::amount::{Amount, Count};
 use crate::cluster::common::kept::Read;
@@ -78,7 +78,7 @@ impl Replica {
         let missing = self
             .missing_blocks(at.partition, count)
             .await?
-            .ok_or(Refused::Looking)?;
+            .ok_or(Refused::ScanRunning)?;
         self.enter(at)?;
         tree.set_apart(&missing, self.layouts().now().peer.me);
         Ok(tree)
@@ -231,8 +231,8 @@ impl Replica {
     }
 
     /// Asks the disk for every block of a partition. How much is here is noted as well.
-    async fn look_for_missing(&self, partition: Partition) -> Result<(Vec<BlockName>, Found), KeeperError> {
-        let (mut missing, mut seen, began) = (Vec::new(), Found::default(), self.count());
+    async fn look_for_missing(&self, partition: Partition) -> Result<(Vec<BlockName>, Scanned), KeeperError> {
+        let (mut missing, mut seen, began) = (Vec::new(), Scanned::default(), self.count());
         let (mut after, mut last): (Option<(BlockName, VersionId)>, _) = (None, None);
         loop {
             let (found, next) = self.keeper().own(partition, after, STEP, &Extent::Everything).await?;

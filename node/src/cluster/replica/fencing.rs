@@ -73,7 +73,7 @@ pub(crate) enum Refused {
     #[error("this layout is known here with another content")]
     OtherLayouts,
     #[error("somebody looks at the blocks of the partition already")]
-    Looking,
+    ScanRunning,
     #[error(transparent)]
     Cells(#[from] CellsError),
     #[error(transparent)]
@@ -89,7 +89,7 @@ impl Refused {
             Refused::Cells(error) => error.is_full(),
             Refused::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
             Refused::Keeper(error) => error.is_full(),
-            Refused::StaleView(_) | Refused::OtherLayouts | Refused::Looking => false,
+            Refused::StaleView(_) | Refused::OtherLayouts | Refused::ScanRunning => false,
         }
     }
 
@@ -99,7 +99,7 @@ impl Refused {
             Refused::Cells(error) => error.is_stopping(),
             Refused::Layouts(error) => matches!(error, LayoutsError::Rows(error) if error.is_stopping()),
             Refused::Keeper(error) => error.is_stopping(),
-            Refused::StaleView(_) | Refused::OtherLayouts | Refused::Looking => false,
+            Refused::StaleView(_) | Refused::OtherLayouts | Refused::ScanRunning => false,
         }
     }
 }
@@ -155,7 +155,7 @@ impl Replica {
         let said = match refused {
             Refused::StaleView(refusal) => TurnedAway::Refused(*refusal),
             Refused::OtherLayouts => TurnedAway::OtherLayouts,
-            Refused::Looking | Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_) => return,
+            Refused::ScanRunning | Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_) => return,
         };
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.wants(key)) {
             recorder.record(&Record::Refused(RefusedStep {
@@ -186,7 +186,7 @@ impl Replica {
             // Who it is, and what to do, is said where layouts are compared.
             Refused::OtherLayouts => Answer::Failed,
             // It is asked again in a while.
-            Refused::Looking => Answer::Failed,
+            Refused::ScanRunning => Answer::Failed,
             refused @ (Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_)) if refused.is_full() => {
                 Answer::Full
             }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use trellis_spec::layout::Partition;
 
-use crate::cluster::blocks::presence::{DiskScans, Found, Turn};
+use crate::cluster::blocks::presence::{DiskScans, Scanned, Turn};
 
 const HERE: Partition = Partition(1);
 
-const SEVEN: Found = Found {
+const SEVEN: Scanned = Scanned {
     references: 7,
     blocks: 14,
     bytes: 700,
@@ -72,5 +72,5 @@ fn what_is_here_grows_with_the_references() {
         (SEVEN.now(7), SEVEN.now(8), SEVEN.now(0)),
         ((14, 700), (16, 800), (0, 0))
     );
-    assert_eq!(Found::default().now(3), (0, 0));
+    assert_eq!(Scanned::default().now(3), (0, 0));
 }

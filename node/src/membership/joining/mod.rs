@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use address::own_address;
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
-pub use setup::{CREDENTIALS_FILE, Place, SetupError, begin_cluster, begin_node, node_of};
+pub use setup::{CREDENTIALS_FILE, Installation, SetupError, begin_cluster, begin_node, node_of};
 
 use crate::folder::NodeName;
 

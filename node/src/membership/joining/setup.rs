@@ -26,7 +26,7 @@ const PARTITIONS: u32 = 256;
 
 /// Where the files of a node go, and where it listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct Installation {
     /// Its configuration. The cluster secret and the first access key lie beside it.
     pub config: PathBuf,
     /// Its data folder.
@@ -76,7 +76,7 @@ pub enum SetupError {
     NoSecret,
 }
 
-impl Place {
+impl Installation {
     /// Refuses a place where a node is configured, or where files of another one lie.
     pub fn check(&self) -> Result<(), SetupError> {
         if self.config.exists() {
@@ -142,7 +142,7 @@ fn make_folder_of(config: &Path) -> Result<(), SetupError> {
 }
 
 /// Writes the files of a new cluster of one node, which others reach at `address`.
-pub fn begin_cluster(env: &Env, place: &Place, node: &Newcomer, address: &str) -> Result<(), SetupError> {
+pub fn begin_cluster(env: &Env, place: &Installation, node: &Newcomer, address: &str) -> Result<(), SetupError> {
     place.check()?;
     make_folder_of(&place.config)?;
     let secret = place.beside(SECRET_FILE);
@@ -172,7 +172,7 @@ pub fn begin_cluster(env: &Env, place: &Place, node: &Newcomer, address: &str) -
 }
 
 /// Writes the files of a node that joins a cluster.
-pub fn begin_node(place: &Place, welcome: &Welcome) -> Result<(), SetupError> {
+pub fn begin_node(place: &Installation, welcome: &Welcome) -> Result<(), SetupError> {
     place.check()?;
     make_folder_of(&place.config)?;
     unhex::<32>(&welcome.cluster_secret).ok_or(SetupError::NoSecret)?;
@@ -183,6 +183,6 @@ pub fn begin_node(place: &Place, welcome: &Welcome) -> Result<(), SetupError> {
 }
 
 /// The node in the data folder; a new one if there is none.
-pub fn node_of(env: &Env, place: &Place) -> Result<NodeFolder, SetupError> {
+pub fn node_of(env: &Env, place: &Installation) -> Result<NodeFolder, SetupError> {
     Ok(NodeFolder::open_or_create(&place.data, env)?)
 }

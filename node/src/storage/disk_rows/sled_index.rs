@@ -14,7 +14,7 @@ use crate::storage::engine::{INDEX_FOLDER, RowsConfig, closed_at};
 use crate::storage::files::{Files, RealFiles};
 use crate::storage::folder::OpenError;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
-use crate::storage::log::Place;
+use crate::storage::log::LogPosition;
 
 /// Of what sled makes in its folder.
 const SLED_NAMES: [&str; 3] = ["blobs", "conf", "db"];
@@ -65,7 +65,7 @@ fn entry(bytes: &[u8]) -> Option<Entry> {
     let (segment, rest) = bytes.split_first_chunk()?;
     let (offset, rest) = rest.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
-    let place = Place {
+    let place = LogPosition {
         segment: u64::from_le_bytes(*segment),
         offset: u32::from_le_bytes(*offset),
         bytes: u32::from_le_bytes(*length),

@@ -172,7 +172,7 @@ fn may_hold_blocks(path: &Path, id: FolderId) -> bool {
 }
 
 /// A folder of the configuration, as it was found.
-struct Found {
+struct FoundFolder {
     path: PathBuf,
     capacity_bytes: Option<u64>,
     marker: Option<Marker>,
@@ -180,7 +180,7 @@ struct Found {
     was_emptied: bool,
 }
 
-impl Found {
+impl FoundFolder {
     fn claimed(self, node: FolderId, home: Home, random: &dyn Random) -> Claimed {
         let mint = || {
             let mut folder = FolderId([0; 16]);
@@ -256,7 +256,7 @@ fn look_at_all(
     node: [u8; 16],
     configured: &[BlockFolderConfig],
     record: Option<&Record>,
-) -> Result<Vec<Found>, BlockFolderError> {
+) -> Result<Vec<FoundFolder>, BlockFolderError> {
     let none = Record::default();
     let (own, known) = (absolute(&data.join(DEFAULT_FOLDER))?, record.unwrap_or(&none));
     let mut found = Vec::new();
@@ -279,8 +279,8 @@ fn look_at_all(
         .collect();
     let data = || data.to_owned();
     for (position, seen) in found.iter().enumerate() {
-        let Found { path, marker, .. } = seen;
-        let is_same = |other: &&Found| other.path == *path || marker.is_some() && other.marker == *marker;
+        let FoundFolder { path, marker, .. } = seen;
+        let is_same = |other: &&FoundFolder| other.path == *path || marker.is_some() && other.marker == *marker;
         let (path, other) = (path.clone(), found[..position].iter().find(is_same));
         if let Some(other) = other.map(|other| other.path.clone()) {
             return Err(BlockFolderError::Twice { path, other });
@@ -310,13 +310,13 @@ fn look_at_all(
     }
 }
 
-fn look_at(path: PathBuf, capacity_bytes: Option<u64>) -> Result<Found, BlockFolderError> {
+fn look_at(path: PathBuf, capacity_bytes: Option<u64>) -> Result<FoundFolder, BlockFolderError> {
     let marker = match RootedFiles::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(BlockFolderError::Io { path, error }),
         Ok(files) => read_marker(&files, &path)?,
     };
-    Ok(Found {
+    Ok(FoundFolder {
         path,
         capacity_bytes,
         marker,

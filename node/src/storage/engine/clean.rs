@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::{Engine, Position, Room, RowsError, State, Step, Table, Taking, locked};
 use crate::storage::index::{Index, IndexError};
 use crate::storage::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
-use crate::storage::log::{Place, Segment};
+use crate::storage::log::{LogPosition, Segment};
 use crate::storage::rows::{Batch, Change};
 use crate::sync::PoisonError;
 
@@ -54,7 +54,7 @@ pub(super) struct Copying {
 }
 
 /// A row of the segment and where it lies.
-type Candidate = (Bytes, Bytes, Place);
+type Candidate = (Bytes, Bytes, LogPosition);
 
 impl Engine {
     /// Makes room whenever there is some to make, as long as the store is open.
@@ -195,7 +195,7 @@ impl Engine {
         let mut needed = Vec::new();
         for row in rows {
             let Change::Put(value) = row.change else { continue };
-            let place = Place::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
+            let place = LogPosition::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
             if self
                 .with_index(|index| index.get(&row.key))?
                 .is_some_and(|entry| entry.place == place)

@@ -9,7 +9,7 @@ use super::gather::GATHER_MAX;
 use super::{Engine, Placed, Position, State, Step, Table, locked};
 use crate::storage::dirty::Group;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
-use crate::storage::log::{AppendError, Log, Place};
+use crate::storage::log::{AppendError, Log, LogPosition};
 use crate::storage::rows::RowsError;
 use crate::sync::PoisonError;
 
@@ -212,7 +212,7 @@ impl Engine {
 }
 
 /// Rows to settle, each in its last version: in key order, which an index likes.
-type Rows = BTreeMap<Bytes, Option<(Place, Bytes)>>;
+type Rows = BTreeMap<Bytes, Option<(LogPosition, Bytes)>>;
 
 impl Table {
     fn take_to_settle(&mut self) -> Option<(Position, Rows)> {
@@ -230,7 +230,7 @@ impl Table {
 }
 
 /// Points the index to the row, and keeps count of what each segment is still needed for.
-fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(Place, Bytes)>) -> Result<(), IndexError> {
+fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(LogPosition, Bytes)>) -> Result<(), IndexError> {
     let entry = row.map(|(place, value)| Entry::new(key, *place, value));
     let old = index.set(key, entry.as_ref())?;
     if let Some(entry) = entry {

@@ -25,7 +25,7 @@ use bytes::Bytes;
 
 use super::dirty::merge;
 use super::index::{Entry, Index, IndexError, IndexSizes};
-use super::log::{Found, Log, Placed, Tail, reserve_step};
+use super::log::{Log, LogRead, Placed, Tail, reserve_step};
 use super::progress::Progress;
 use super::rows::{Change, Position, Room, RowsError, Taking, Versioned};
 use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
@@ -218,12 +218,12 @@ impl Engine {
             return Ok(Some(value.clone()));
         }
         match self.log.read(entry.place) {
-            Ok(Found::Moved) => Ok(None),
-            Ok(Found::Row(row)) => match row.change {
+            Ok(LogRead::Moved) => Ok(None),
+            Ok(LogRead::Row(row)) => match row.change {
                 Change::Put(value) if row.key == key => Ok(Some(value)),
                 Change::Put(_) | Change::Remove => Err(self.fail("the index points to another row")),
             },
-            Ok(Found::Damaged(what)) => Err(self.fail(what)),
+            Ok(LogRead::Damaged(what)) => Err(self.fail(what)),
             Err(error) => Err(self.fail(error)),
         }
     }

@@ -10,7 +10,7 @@ use super::IndexStart;
 use crate::storage::files::Files;
 use crate::storage::folder::OpenError;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexError};
-use crate::storage::log::Place;
+use crate::storage::log::LogPosition;
 use crate::storage::log::recovery::{Commit, Recovered, Scan, header_from, recover};
 use crate::sync::Ordering;
 
@@ -101,7 +101,7 @@ impl Replay<'_> {
             }
         }
         for row in commit.rows {
-            let place = Place::new(commit.segment.segment, commit.start, row.offset, row.bytes)?;
+            let place = LogPosition::new(commit.segment.segment, commit.start, row.offset, row.bytes)?;
             let entry = row.change.into_value().map(|value| Entry::new(&row.key, place, &value));
             if let Some(old) = self.index.set(&row.key, entry.as_ref())? {
                 let live = live.entry(old.place.segment).or_default();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::IndexError;
-use crate::storage::log::Place;
+use crate::storage::log::LogPosition;
 use crate::storage::rows::BODIES;
 
 /// Values up to this size are kept in the index too. Most heads of rows are smaller.
@@ -17,14 +17,14 @@ const HIDES: u8 = 4;
 /// What the index knows of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
-    pub(crate) place: Place,
+    pub(crate) place: LogPosition,
     /// The value, when it is small and no body.
     pub(crate) value: Option<Bytes>,
 }
 
 impl Entry {
     /// The entry for a row with that value at that place.
-    pub(crate) fn new(key: &[u8], place: Place, value: &Bytes) -> Self {
+    pub(crate) fn new(key: &[u8], place: LogPosition, value: &Bytes) -> Self {
         let is_kept = value.len() <= INDEX_VALUE_MAX_BYTES && key.first() != Some(&BODIES);
         Self {
             place,
@@ -57,7 +57,7 @@ impl Slot<'_> {
         }
         let ((segment, offset, bytes), value) = postcard::take_from_bytes(&slot[1..]).map_err(IndexError::new)?;
         Ok(Some(Entry {
-            place: Place { segment, offset, bytes },
+            place: LogPosition { segment, offset, bytes },
             value: Slot(slot).has(HAS_VALUE).then(|| slot.slice_ref(value)),
         }))
     }

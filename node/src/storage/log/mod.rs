@@ -26,7 +26,7 @@ const RESERVE_STEP_BYTES: u64 = 4 << 20;
 
 /// Where a row lies in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) segment: u64,
     pub(crate) offset: u32,
     /// Bytes of its record.
@@ -37,7 +37,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone)]
 pub(crate) struct Placed {
     pub(crate) key: Bytes,
-    pub(crate) row: Option<(Place, Bytes)>,
+    pub(crate) row: Option<(LogPosition, Bytes)>,
 }
 
 /// One file of the chain.
@@ -50,7 +50,7 @@ pub(crate) struct Segment {
     pub(crate) live: AtomicU64,
 }
 
-impl Place {
+impl LogPosition {
     /// Where the record at `offset` of a payload that begins at `start` lies.
     pub(crate) fn new(segment: u64, start: u64, offset: usize, bytes: u32) -> io::Result<Self> {
         let offset = u32::try_from(start + offset as u64).map_err(io::Error::other)?;
@@ -129,7 +129,7 @@ impl From<AppendError> for io::Error {
 }
 
 /// What a read from the log found.
-pub(crate) enum Found {
+pub(crate) enum LogRead {
     Row(RowRecord),
     /// The segment was cleaned away in the meantime; the index knows the row's new place.
     Moved,
@@ -156,14 +156,14 @@ impl Log {
     }
 
     /// The record at `place`.
-    pub(crate) fn read(&self, place: Place) -> io::Result<Found> {
+    pub(crate) fn read(&self, place: LogPosition) -> io::Result<LogRead> {
         let Some(segment) = self.segment(place.segment) else {
-            return Ok(Found::Moved);
+            return Ok(LogRead::Moved);
         };
         let data = Bytes::from(segment.file.read_at(u64::from(place.offset), place.bytes as usize)?);
         Ok(match format::decode_row(&data, 0) {
-            Some(row) if row.bytes == place.bytes => Found::Row(row),
-            Some(_) | None => Found::Damaged(format!(
+            Some(row) if row.bytes == place.bytes => LogRead::Row(row),
+            Some(_) | None => LogRead::Damaged(format!(
                 "the row at byte {} of {} is not what was written",
                 place.offset,
                 segment_path(&self.folder, place.segment).display()
@@ -204,14 +204,14 @@ impl Log {
     }
 
     /// Counts a record that the index points to from now on.
-    pub(crate) fn gained(&self, place: Place) {
+    pub(crate) fn gained(&self, place: LogPosition) {
         if let Some(segment) = self.segment(place.segment) {
             segment.live.fetch_add(u64::from(place.bytes), Ordering::Relaxed);
         }
     }
 
     /// Counts a record that the index does not point to any more.
-    pub(crate) fn lost(&self, place: Place) {
+    pub(crate) fn lost(&self, place: LogPosition) {
         if let Some(segment) = self.segment(place.segment) {
             segment.live.fetch_sub(u64::from(place.bytes), Ordering::Relaxed);
         }
@@ -295,7 +295,7 @@ impl Tail {
         for (_, batch) in batches {
             let offsets = format::encode_batch(batch, &mut self.group);
             for ((key, change), (offset, bytes)) in batch.iter().zip(offsets) {
-                let place = Place::new(self.segment.header.segment, start, offset, bytes)?;
+                let place = LogPosition::new(self.segment.header.segment, start, offset, bytes)?;
                 placed.push(Placed {
                     key: key.clone(),
                     row: change.clone().into_value().map(|value| (place, value)),

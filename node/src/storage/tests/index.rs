@@ -10,7 +10,7 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 use super::Seeded;
 use super::subjects::small;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexSizes};
-use crate::storage::log::Place;
+use crate::storage::log::LogPosition;
 use crate::storage::memory::{LOSSES, SimDisk};
 
 fn open(disk: &SimDisk) -> Index {
@@ -22,7 +22,7 @@ fn open(disk: &SimDisk) -> Index {
 }
 
 fn entry(number: u64) -> Entry {
-    let place = Place {
+    let place = LogPosition {
         segment: number,
         offset: 1,
         bytes: 2,
@@ -58,7 +58,7 @@ proptest! {
         value in any::<Option<Vec<u8>>>(),
     ) {
         let entry = Entry {
-            place: Place { segment, offset, bytes },
+            place: LogPosition { segment, offset, bytes },
             value: value.map(Bytes::from),
         };
         let disk = SimDisk::new();

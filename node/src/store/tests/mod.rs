@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_s3api::bucket::AccessKey;
-use trellis_s3api::conformance::run_all;
+use trellis_s3api::store::conformance::run_all;
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::Peer;
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Mode, time of change and content of a file.
-type Found = (u32, (i64, i64), Vec<u8>);
+type FileState = (u32, (i64, i64), Vec<u8>);
 
 impl Scene {
     pub(super) fn new() -> Self {
@@ -72,7 +72,7 @@ impl Scene {
     }
 
     /// Everything below the folder that a start could have changed.
-    pub(super) fn content(&self) -> BTreeMap<PathBuf, Found> {
+    pub(super) fn content(&self) -> BTreeMap<PathBuf, FileState> {
         let mut found = BTreeMap::new();
         let mut folders = vec![self.home.path().join("one")];
         while let Some(folder) = folders.pop() {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use tokio::net::TcpListener;
 use trellis_s3api::front::{FrontDoorConfig, WallTime};
-use trellis_s3api::memory::MemoryStore;
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::{Pages, Portal, Unproven, Visit};
+use trellis_s3api::store::memory::MemoryStore;
 
 use crate::common::{Answer, Call, KEY, NOW, SECRET, Server};
 

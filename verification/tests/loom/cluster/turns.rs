@@ -7,7 +7,7 @@ use loom::future::block_on;
 use trellis_spec::layout::Partition;
 
 use super::due::{Due, Occasion};
-use super::presence::{DiskScans, Found, Turn};
+use super::presence::{DiskScans, Scanned, Turn};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{explore, spawn};
 
@@ -75,7 +75,7 @@ fn who_waits_for_something_to_be_due_is_told() {
 fn look(looks: &DiskScans, truth: &AtomicU64) {
     if let Turn::Scan(looking) = looks.turn(HERE, Duration::ZERO) {
         let seen = truth.load(Ordering::SeqCst);
-        looking.done(Duration::from_secs(3 - seen), Found::default());
+        looking.done(Duration::from_secs(3 - seen), Scanned::default());
     }
 }
 

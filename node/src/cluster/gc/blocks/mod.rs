@@ -85,7 +85,7 @@ pub struct Collector {
     dead_since: BTreeMap<VersionId, Duration>,
     unread: Unread,
     /// What is not gone at the end of the round.
-    found: returning::Found,
+    found: returning::Findings,
     collected: Collected,
     /// How long the round took.
     took: Duration,
@@ -100,7 +100,7 @@ impl Collector {
             known: BTreeMap::new(),
             dead_since: BTreeMap::new(),
             unread: Unread::default(),
-            found: returning::Found::default(),
+            found: returning::Findings::default(),
             collected: Collected::default(),
             took: Duration::ZERO,
             pace: Pace::Gentle(1),
@@ -159,7 +159,7 @@ impl Collector {
     }
 
     async fn walk_all(&mut self) -> Result<(), KeeperError> {
-        self.found = returning::Found::default();
+        self.found = returning::Findings::default();
         if self.pace == Pace::Urgent {
             // What frees room at once comes first.
             self.walk_marks().await?;
