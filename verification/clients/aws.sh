@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The AWS command line: copying, mirroring, large files, presigned links.
 set -euo pipefail
 source "$CLIENTS/lib.sh"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # MinIO's client: what people type who have used MinIO. Without it, the suite says so and ends.
 set -euo pipefail
 source "$CLIENTS/lib.sh"

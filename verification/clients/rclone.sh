@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # rclone: mirroring a tree, and proving it with `check`.
 set -euo pipefail
 source "$CLIENTS/lib.sh"

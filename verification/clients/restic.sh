@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # restic: a backup that must come back.
 set -euo pipefail
 source "$CLIENTS/lib.sh"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # s3cmd: the old command line that many scripts still use.
 set -euo pipefail
 source "$CLIENTS/lib.sh"
