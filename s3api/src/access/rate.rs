@@ -12,7 +12,7 @@ use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use tokio::time::Instant;
 
 use crate::bucket::{AccessKey, Caller, Credential};
-use crate::http::connection::activity::now;
+use crate::http::connection::now;
 use crate::http::fault::{Code, Fault};
 
 pub use crate::bucket::Rate;

@@ -16,6 +16,7 @@ mod serve;
 pub mod website;
 
 pub use crate::http::clock::WallTime;
+pub use crate::http::connection::yielding::note_small_request;
 pub use crate::http::notes::RequestRecord;
 pub use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub use crate::routing::surface::surface;
@@ -37,7 +38,8 @@ use crate::auth;
 use crate::auth::source::Arrival;
 use crate::bucket::{AccessKey, BucketName, Caller};
 use crate::http::answer::{Answer, Content, Occasion, ResponseBody, respond};
-use crate::http::connection::activity::{self, Activity};
+use crate::http::connection::activity::Activity;
+use crate::http::connection::now;
 use crate::http::fault::{Code, Fault};
 use crate::http::intake::{Intake, Prospect};
 use crate::http::late;
@@ -88,7 +90,7 @@ impl<S: ObjectStore> FrontDoor<S> {
             notes: intake.notes.clone(),
         };
         let version = parts.version;
-        let began = activity::now();
+        let began = now();
         let is_health = is_health(&parts) && !self.door.is_in_bucket(&parts).await;
         let entry = (!is_health).then(|| self.door.entry(&parts, &intake)).flatten();
         let page = PageRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);

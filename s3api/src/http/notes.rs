@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::answer::{REQUEST_ID, ResponseBody};
 use super::clock::WallTime;
-use super::connection::activity;
+use super::connection::now;
 use super::connection::peer::Peer;
 use super::intake::Intake;
 use super::uri::Target;
@@ -164,7 +164,7 @@ impl Entry {
         };
         Entry {
             record,
-            since: activity::now(),
+            since: now(),
             intake,
             log,
         }
@@ -221,7 +221,7 @@ impl Drop for Entry {
             }
         });
         record.received_bytes = self.intake.received_bytes();
-        record.took = activity::now().saturating_duration_since(self.since);
+        record.took = now().saturating_duration_since(self.since);
         (self.log)(record);
     }
 }

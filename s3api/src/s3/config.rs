@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::access::rate::Rates;
 use crate::http::answer::ResponseBody;
 use crate::http::clock::{self, WallTime};
-use crate::http::connection::activity;
+use crate::http::connection::now;
 use crate::http::connection::proxy::Proxies;
 use crate::http::intake::Intake;
 use crate::http::notes::RequestRecord;
@@ -129,7 +129,7 @@ impl Served {
         Served {
             operation: intake.notes.operation_name(),
             status: answer.status().as_u16(),
-            took: activity::now().saturating_duration_since(began),
+            took: now().saturating_duration_since(began),
             received_bytes: intake.received_bytes(),
             sent_bytes: sent_bytes.unwrap_or_default(),
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trellis_s3api::front::note_small_request;
 use trellis_spec::peer::{Answer, Envelope};
 
 use super::{Payload, Replica};
@@ -43,6 +44,7 @@ impl Replica {
         if let Some(answer) = self.answer_events(&message) {
             return answer;
         }
+        note_small_request();
         let (answer, body) = match decode::<Envelope>(&message.head) {
             Ok(envelope) => self.answer(envelope, Payload::Received(message.body)).await,
             Err(error) => {

@@ -34,7 +34,8 @@ use crate::auth::source::Arrival;
 use crate::bucket::{Access, AccessKey, Action, BucketId, BucketInfo, BucketName, Caller, EVERYONE, Grant};
 use crate::error::StoreError;
 use crate::http::answer::{Answer, Content, Occasion, ResponseBody, respond};
-use crate::http::connection::activity::{self, Activity};
+use crate::http::connection::activity::Activity;
+use crate::http::connection::now;
 use crate::http::connection::port::Port;
 use crate::http::fault::{Code, Fault};
 use crate::http::intake::{Intake, Prospect};
@@ -312,7 +313,7 @@ impl<S: ObjectStore> Site for Websites<S> {
 
     async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let (began, door) = (activity::now(), &self.0.door);
+        let (began, door) = (now(), &self.0.door);
         let intake = Intake::new(incoming, &parts.headers);
         intake.notes.operation(OPERATION);
         let occasion = Occasion {

@@ -16,6 +16,9 @@ use hyper::{Response, Version};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use super::now;
+use super::yielding::note_small_request;
+
 /// How long nothing may move, in either direction, while a request is answered. A client may well pause in the middle of a
 /// download, to work on what it has, and its place is taken where others need it; one that has gone without a word must not
 /// keep it forever.
@@ -257,6 +260,8 @@ impl OpenRequest {
         if length.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(DOWNLOAD_BYTES) {
             let mut state = self.0.state();
             state.downloading = !state.has_streams();
+        } else {
+            note_small_request();
         }
         response.map(|body| OpenBody { body, _request: self })
     }
@@ -283,14 +288,6 @@ impl<B: Body + Unpin> Body for OpenBody<B> {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the front door serves real sockets and is no part of a simulation"
-)]
-pub(crate) fn now() -> Instant {
-    Instant::now()
 }
 
 #[cfg(test)]

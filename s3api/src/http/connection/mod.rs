@@ -8,3 +8,14 @@ pub mod port;
 pub mod proxy;
 pub(crate) mod socket;
 pub mod tls;
+pub(crate) mod yielding;
+
+use tokio::time::Instant;
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the front door serves real sockets and is no part of a simulation"
+)]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::activity::Activity;
+use super::yielding::{TURN_BYTES, end_turn};
 
 /// How much is read behind an answer: more than clients send in one piece that write everything before they read (the SDK
 /// for Ruby begins parts at 100 MB), and what 100 Mbit/s carry in [`READ_ON_MAX_MS`].
@@ -23,9 +24,6 @@ pub(crate) const READ_ON_MAX_BYTES: usize = 128 << 20;
 pub(crate) const READ_ON_MAX_MS: u64 = 10_000;
 /// How much is read at once of what nobody wants.
 const PIECE_BYTES: usize = 16 << 10;
-/// A download offers its processor to other threads after so many bytes. Linux would let it run until the next tick, 4 ms at
-/// 250 Hz, however nice it is; and a small request needs a processor once for each node on its way.
-const TURN_BYTES: usize = 384 << 10;
 
 pub(crate) struct Socket<C> {
     connection: C,
@@ -62,7 +60,7 @@ impl<C> Socket<C> {
         if self.turn_bytes >= TURN_BYTES {
             self.turn_bytes = 0;
             if self.activity.is_downloading() {
-                std::thread::yield_now();
+                end_turn();
             }
         }
         written
