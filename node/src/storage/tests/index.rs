@@ -9,6 +9,7 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 
 use super::Seeded;
 use super::subjects::small;
+use crate::storage::BODIES;
 use crate::storage::index::{Checkpoint, Entry, Index, IndexSizes};
 use crate::storage::log::LogPosition;
 use crate::storage::memory::{LOSSES, SimDisk};
@@ -180,4 +181,11 @@ fn what_was_removed_is_passed_over_once() {
         open(&disk).range(b"", b"z", 1).is_err(),
         "a read of it would be noticed"
     );
+}
+
+#[test]
+fn small_bodies_stay_in_the_log_alone() {
+    let (place, value) = (entry(1).place, Bytes::from_static(b"small"));
+    assert_eq!(Entry::new(&[BODIES, 1], place, &value).value, None);
+    assert_eq!(Entry::new(b"head", place, &value).value, Some(value));
 }
