@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cell::{Cell, Measured, Operation};
+use super::disk::durable_mib_per_s;
 use super::peers::{Peer, Store};
 use super::system::{System, SystemError};
 use crate::cluster::{Cluster, Fittings, Launch, Shape};
@@ -84,6 +85,11 @@ impl Compare {
             self.rows(&stores, &folder.join(format!("nodes-{nodes}")), *nodes)
                 .await?;
         }
+        let disk = |file_mib| durable_mib_per_s(&folder, file_mib, Duration::from_secs(self.seconds));
+        let (small, large) = (disk(1)?, disk(64)?);
+        println!(
+            "\nThe disk alone makes {small:.0} MiB/s durable in files of 1 MiB, and {large:.0} in files of 64 MiB."
+        );
         Ok(())
     }
 

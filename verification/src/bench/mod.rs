@@ -3,6 +3,7 @@
 
 mod cell;
 mod compare;
+mod disk;
 mod join;
 mod load;
 mod peers;

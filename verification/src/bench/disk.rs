@@ -1,0 +1,39 @@
+//! What the disk takes without any store: the limit of large uploads.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use crate::clock::Clock;
+
+const WRITERS: usize = 16;
+
+/// MiB a second that become durable as files of so many MiB: written, synced, renamed, and their folder synced.
+pub(super) fn durable_mib_per_s(folder: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
+    let (scratch, mut mib) = (tempfile::tempdir_in(folder)?, vec![0; 1 << 20]);
+    fastrand::fill(&mut mib);
+    rustix::fs::sync();
+    let clock = Clock::start();
+    let write = || {
+        let (own, mut written) = (tempfile::tempdir_in(&scratch)?.keep(), 0);
+        while clock.elapsed() < duration {
+            let mut file = File::create(own.join("new"))?;
+            (0..file_mib).try_for_each(|_| file.write_all(&mib))?;
+            file.sync_data()?;
+            fs::rename(own.join("new"), own.join(written.to_string()))?;
+            File::open(&own)?.sync_all()?;
+            written += file_mib;
+        }
+        Ok(written)
+    };
+    let written: io::Result<u32> = thread::scope(|scope| {
+        let writers = [(); WRITERS].map(|()| scope.spawn(write));
+        writers
+            .into_iter()
+            .map(|writer| writer.join().expect("writing does not panic"))
+            .sum()
+    });
+    Ok(f64::from(written?) / clock.elapsed().as_secs_f64())
+}
