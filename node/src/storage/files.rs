@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, XattrFlags, fallocate, fgetxattr, fsetxattr, stat, statvfs};
+use rustix::fs::{Advice, FallocateFlags, XattrFlags, fadvise, fallocate, fgetxattr, fsetxattr, stat, statvfs};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::env::ownership::{follow, follow_folder};
@@ -64,8 +64,8 @@ pub(crate) trait Files: Send + Sync {
 }
 
 /// Large files are written in pieces of this size. For a megabyte in one call the kernel looks for large folios of
-/// its page cache; on the virtual machine where this was measured that cost 2.5 ms of processor time, in pieces 0.4 ms.
-const WRITE_PIECE_BYTES: usize = 64 << 10;
+/// its page cache; on the virtual machine where this was measured that cost 2.5 ms of processor time, in pieces far less.
+const WRITE_PIECE_BYTES: usize = 256 << 10;
 
 /// The attribute that holds checksums: with a short name it fits into the inode.
 const SUMS: &str = "user.sums";
@@ -90,6 +90,8 @@ pub(crate) trait FileHandle: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     /// Returns when content and length are on disk.
     fn sync_data(&self) -> io::Result<()>;
+    /// Lets the kernel use the memory of what was synced for something else.
+    fn evict(&self) {}
     /// The checksums that were kept beside the file; nothing where the file system cannot, or none were.
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
@@ -299,6 +301,11 @@ impl FileHandle for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn evict(&self) {
+        // It is only advice.
+        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
     }
 
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {

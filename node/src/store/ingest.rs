@@ -26,6 +26,8 @@ use crate::storage::{Block as NamedBlock, Urgency};
 pub(super) const BLOCKS_IN_ROW_MAX: usize = 64;
 /// Blocks that one page of a manifest names.
 const BLOCKS_IN_PAGE: usize = 1000;
+/// So many blocks are named side by side. With a smaller window an upload would wait for blocks that it cannot send.
+const NAMED_TOGETHER: usize = 4;
 
 /// For whom blocks are stored.
 #[derive(Clone)]
@@ -59,7 +61,7 @@ impl ClusterStore {
         }
         let mut upload = BlockUpload::new(self.coordinator.clone(), owner.clone());
         while !block.is_empty() {
-            let urgency = if incoming.is_taken() {
+            let urgency = if incoming.is_taken() || limits.upload_window_blocks < NAMED_TOGETHER {
                 Urgency::Now
             } else {
                 Urgency::WithOthers

@@ -12,6 +12,7 @@
 //! from a pool.
 
 pub(super) mod cached;
+mod recent;
 mod stretches;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::storage::files::{Files, OpenFor, is_full, parent, renew_folder};
 use crate::storage::folder::OpenError;
 use cached::Buffers;
+use recent::RecentBlocks;
 
 const INCOMING_FOLDER: &str = "incoming";
 const DAMAGED_FOLDER: &str = "damaged";
@@ -50,6 +52,7 @@ pub(crate) struct BlockFolder {
     syncs: FolderSyncs,
     /// For what is read of blocks in the page cache.
     buffers: Arc<Buffers>,
+    recent: RecentBlocks,
     /// For names that were never used in this process.
     counter: AtomicU64,
     /// Blocks that could not be read since the last one that could. One bad block that is asked for again and again says
@@ -80,6 +83,7 @@ impl BlockFolder {
             ready: Mutex::default(),
             syncs: FolderSyncs::default(),
             buffers: Arc::default(),
+            recent: RecentBlocks::default(),
             counter: AtomicU64::new(0),
             unreadable: Mutex::default(),
             unread: Mutex::default(),
@@ -197,6 +201,11 @@ impl BlockFolder {
 
     fn write(&self, block: &Block) -> Result<(), BlocksError> {
         let (form, data) = self.packing.pack(block.data());
+        if let Some((old, form)) = self.recent.wrote(block.name(), form, data.len())
+            && let Some(file) = self.files.open_cached(&self.path(old, form))
+        {
+            file.evict();
+        }
         let incoming = self.fresh_path(INCOMING_FOLDER, block.name(), form);
         let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
             file.write_at(0, &data)?;
@@ -240,6 +249,7 @@ impl BlockFolder {
     }
 
     fn was_read(&self, name: BlockName) {
+        self.recent.read(name);
         self.unreadable().clear();
         self.unread().remove(&name);
     }

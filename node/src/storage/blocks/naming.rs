@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::{Block, BlockName, Urgency};
 
 /// For so long a block waits for others: an upload goes on meanwhile.
-const PATIENCE: Duration = Duration::from_millis(5);
+const PATIENCE: Duration = Duration::from_millis(12);
 
 /// The name of a block with these data; [`BlockName::of`] says the same.
 pub(super) fn name_of(data: &[u8]) -> BlockName {

@@ -20,7 +20,7 @@ use crate::storage::folder::{DataFolder, OpenError};
 const READ_THREADS: usize = 4;
 /// Threads that write and sync, for each disk. More than the cores, because most of them wait for the disk most of
 /// the time.
-const WRITE_THREADS: usize = 8;
+const WRITE_THREADS: usize = 24;
 /// How often it is looked whether disks went away or came back.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
