@@ -56,7 +56,11 @@ fn main() -> io::Result<ExitCode> {
         },
     };
     if let (Some(file), [target]) = (&arguments.file, targets.as_slice()) {
-        (target.feed)(&std::fs::read(file)?);
+        let input = std::fs::read(file).unwrap_or_else(|error| {
+            let message = format!("{} cannot be read: {error}", file.display());
+            Arguments::command().error(ErrorKind::Io, message).exit()
+        });
+        (target.feed)(&input);
         return Ok(ExitCode::SUCCESS);
     }
     for target in targets {
