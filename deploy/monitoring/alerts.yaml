@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: name this file under `rule_files`. They suppose that the job is called `trellis`, as in
-# docs/monitoring.md. `runbook` says what to look at, and on which page of docs what to do is.
+# docs/admin/metrics.md. `runbook` says what to look at, and on which page of docs what to do is.
 groups:
   - name: trellis
     rules:
