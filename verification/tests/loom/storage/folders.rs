@@ -1,4 +1,4 @@
-//! Those who wait together for the sync of folders.
+//! Several callers that sync one folder.
 
 use std::path::Path;
 
@@ -13,8 +13,7 @@ fn make_and_sync(disk: &Disk, syncs: &FolderSyncs, name: &str) -> Result<(), Str
     syncs.sync(disk, Path::new("/"))
 }
 
-/// Finds: a caller that joins the round under way; a round that counts as begun after it took who waits, forgets who waits
-/// when it ends, or ends without waking anybody.
+/// Finds: a caller that relies on the sync under way; a sync that ends without waking anybody.
 #[test]
 fn who_waits_for_a_folder_is_told_when_the_change_is_there_and_not_before() {
     explore(3, || {
