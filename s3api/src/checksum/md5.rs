@@ -123,10 +123,14 @@ struct Lane<'a> {
     rest: &'a [u8],
 }
 
+/// Hidden from the compiler, which would add each of them last: after the result of the step before instead of while it waits for that.
+fn constants() -> &'static [u32; 64] {
+    black_box(&CONSTANTS)
+}
+
 /// Blocks of one stream.
 fn compress(state: &mut State, blocks: &[Block]) {
-    // The compiler would make the constants part of additions of three, which take longer than two of two.
-    let constants = black_box(&CONSTANTS);
+    let constants = constants();
     let mut words = state.map(Wrapping);
     for block in blocks {
         words = mixed(words, &words_of(block).map(Wrapping), constants);
@@ -136,6 +140,7 @@ fn compress(state: &mut State, blocks: &[Block]) {
 
 /// As many blocks of each of the first four streams.
 fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block]; LANES]) {
+    let constants = constants();
     simd.vectorize(
         #[inline(always)]
         || {
@@ -143,7 +148,7 @@ fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block
             #[expect(clippy::needless_range_loop, reason = "it is a place in the blocks of each lane")]
             for place in 0..blocks[0].len() {
                 let words = side_by_side(simd, from_fn(|lane| &blocks[lane][place]));
-                vectors = mixed(vectors, &words, &CONSTANTS);
+                vectors = mixed(vectors, &words, constants);
             }
             store(&vectors, states);
         },
@@ -152,6 +157,7 @@ fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block
 
 /// As many blocks of each stream.
 fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block]; LANES]) {
+    let constants = constants();
     simd.vectorize(
         #[inline(always)]
         || {
@@ -160,7 +166,7 @@ fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Bloc
             for place in 0..blocks[0].len() {
                 let low = side_by_side(simd, from_fn(|lane| &blocks[lane][place]));
                 let high = side_by_side(simd, from_fn(|lane| &blocks[4 + lane][place]));
-                vectors = mixed(vectors, &from_fn(|word| low[word].combine(high[word])), &CONSTANTS);
+                vectors = mixed(vectors, &from_fn(|word| low[word].combine(high[word])), constants);
             }
             store(&vectors, states);
         },
