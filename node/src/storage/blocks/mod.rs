@@ -75,12 +75,17 @@ impl Block {
         self.data
     }
 
+    /// Whether this node knows that name and data belong together.
+    pub(super) fn is_named_here(&self) -> bool {
+        self.named_by == NamedBy::This
+    }
+
     /// Makes sure that it may be stored.
     pub(super) fn check(&self) -> Result<(), BlocksError> {
         if self.data.len() > BLOCK_MAX_BYTES {
             return Err(BlocksError::TooLarge { bytes: self.data.len() });
         }
-        if self.named_by == NamedBy::AnotherNode && name_of(&self.data) != self.name {
+        if !self.is_named_here() && name_of(&self.data) != self.name {
             return Err(BlocksError::Mismatch { name: self.name });
         }
         Ok(())

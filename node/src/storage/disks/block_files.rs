@@ -81,6 +81,18 @@ impl BlockFiles {
         })
     }
 
+    /// What another node named is compared with its name beside other blocks, which takes less time for each.
+    async fn checked(&self, block: Block) -> Result<Block, BlocksError> {
+        if block.is_named_here() {
+            return Ok(block);
+        }
+        let name = block.name();
+        let named = self.name(block.into_data(), Urgency::Now).await?;
+        (named.name() == name)
+            .then_some(named)
+            .ok_or(BlocksError::Mismatch { name })
+    }
+
     fn run<T: Send + 'static>(
         &self,
         pool: &'_ Pool,
@@ -102,7 +114,10 @@ impl Blocks for BlockFiles {
     }
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(self.run(&self.writes, move |disks| disks.put(&block)))
+        Box::pin(async move {
+            let block = self.checked(block).await?;
+            self.run(&self.writes, move |disks| disks.put(&block)).await
+        })
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
