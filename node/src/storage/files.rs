@@ -11,7 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags, XattrFlags, fadvise, fallocate, fgetxattr, fsetxattr, stat, statvfs};
+use rustix::fs::{
+    FallocateFlags, OFlags, XattrFlags, fallocate, fcntl_getfl, fcntl_setfl, fgetxattr, fsetxattr, stat, statvfs,
+};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::env::ownership::{follow, follow_folder};
@@ -67,6 +69,9 @@ pub(crate) trait Files: Send + Sync {
 /// its page cache; on the virtual machine where this was measured that cost 2.5 ms of processor time, in pieces far less.
 const WRITE_PIECE_BYTES: usize = 256 << 10;
 
+/// Direct IO wants addresses and lengths that are multiples of the disk's sectors, which are at most this large on usual disks.
+const DIRECT_ALIGN_BYTES: usize = 4096;
+
 /// The attribute that holds checksums: with a short name it fits into the inode.
 const SUMS: &str = "user.sums";
 const SUMS_MAX_BYTES: usize = 1 << 10;
@@ -81,6 +86,10 @@ pub(crate) trait FileHandle: Send + Sync {
     }
     /// Writes all of `data` at `offset`.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
+    /// Writes all of a new file, past the page cache where the file system can. It has to be synced all the same.
+    fn write_uncached(&self, data: &[u8]) -> io::Result<()> {
+        self.write_at(0, data)
+    }
     /// Makes the file `bytes` long, at least; what is new reads as zeros and has room on the disk, so that a later
     /// `sync_data` need not wait for the file system to find some.
     fn reserve(&self, bytes: u64) -> io::Result<()>;
@@ -90,8 +99,6 @@ pub(crate) trait FileHandle: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     /// Returns when content and length are on disk.
     fn sync_data(&self) -> io::Result<()>;
-    /// Lets the kernel use the memory of what was synced for something else.
-    fn evict(&self) {}
     /// The checksums that were kept beside the file; nothing where the file system cannot, or none were.
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
@@ -247,6 +254,28 @@ impl Files for FilesToLookAt {
 
 pub(super) struct RealFile(pub(super) File);
 
+impl RealFile {
+    /// Writes whole pages to the beginning of the file with `O_DIRECT`.
+    fn write_direct(&self, pages: &[u8]) -> io::Result<()> {
+        let misalignment = |bytes: &[u8]| bytes.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN_BYTES;
+        let mut copy = Vec::new();
+        let pages = if misalignment(pages) == 0 {
+            pages
+        } else {
+            copy.reserve_exact(DIRECT_ALIGN_BYTES + pages.len());
+            let start = misalignment(&copy);
+            copy.resize(start, 0);
+            copy.extend_from_slice(pages);
+            &copy[start..]
+        };
+        let flags = fcntl_getfl(&self.0)?;
+        fcntl_setfl(&self.0, flags | OFlags::DIRECT)?;
+        let written = self.0.write_all_at(pages, 0);
+        fcntl_setfl(&self.0, flags)?;
+        written
+    }
+}
+
 impl FileHandle for RealFile {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let mut data = Vec::with_capacity(bytes);
@@ -283,6 +312,16 @@ impl FileHandle for RealFile {
             .try_for_each(|(at, piece)| self.0.write_all_at(piece, at))
     }
 
+    fn write_uncached(&self, data: &[u8]) -> io::Result<()> {
+        let (pages, rest) = data.split_at(data.len() - data.len() % DIRECT_ALIGN_BYTES);
+        match self.write_direct(pages) {
+            Ok(()) => self.write_at(pages.len() as u64, rest),
+            // The file system has no direct IO, or wants another alignment (open(2), "O_DIRECT").
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => self.write_at(0, data),
+            Err(error) => Err(error),
+        }
+    }
+
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
             // Some file systems cannot; the file then grows with every write.
@@ -301,11 +340,6 @@ impl FileHandle for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
-    }
-
-    fn evict(&self) {
-        // It is only advice.
-        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
     }
 
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {

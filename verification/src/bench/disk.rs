@@ -6,21 +6,28 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use rustix::fs::{OFlags, fcntl_setfl};
+
 use crate::clock::Clock;
 
 const WRITERS: usize = 16;
+const MIB: usize = 1 << 20;
+const PAGE_BYTES: usize = 4096;
 
-/// MiB a second that become durable as files of so many MiB: written, synced, renamed, and their folder synced.
+/// MiB a second that become durable as files of so many MiB: written past the page cache, synced, renamed, and their folder synced.
 pub(super) fn durable_mib_per_s(folder: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
-    let (scratch, mut mib) = (tempfile::tempdir_in(folder)?, vec![0; 1 << 20]);
-    fastrand::fill(&mut mib);
+    let (scratch, mut noise) = (tempfile::tempdir_in(folder)?, vec![0; PAGE_BYTES + MIB]);
+    fastrand::fill(&mut noise);
+    let mib = &noise[noise.as_ptr().addr().wrapping_neg() % PAGE_BYTES..][..MIB];
     rustix::fs::sync();
     let clock = Clock::start();
     let write = || {
         let (own, mut written) = (tempfile::tempdir_in(&scratch)?.keep(), 0);
         while clock.elapsed() < duration {
             let mut file = File::create(own.join("new"))?;
-            (0..file_mib).try_for_each(|_| file.write_all(&mib))?;
+            // Where the file system cannot, stores go through the page cache too.
+            let _ = fcntl_setfl(&file, OFlags::DIRECT);
+            (0..file_mib).try_for_each(|_| file.write_all(mib))?;
             file.sync_data()?;
             fs::rename(own.join("new"), own.join(written.to_string()))?;
             File::open(&own)?.sync_all()?;

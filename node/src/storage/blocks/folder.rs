@@ -201,14 +201,12 @@ impl BlockFolder {
 
     fn write(&self, block: &Block) -> Result<(), BlocksError> {
         let (form, data) = self.packing.pack(block.data());
-        if let Some((old, form)) = self.recent.wrote(block.name(), form, data.len())
-            && let Some(file) = self.files.open_cached(&self.path(old, form))
-        {
-            file.evict();
-        }
         let incoming = self.fresh_path(INCOMING_FOLDER, block.name(), form);
         let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
-            file.write_at(0, &data)?;
+            match self.recent.bypasses(block.name(), data.len()) {
+                true => file.write_uncached(&data)?,
+                false => file.write_at(0, &data)?,
+            }
             // They save readers time, and that is all.
             let _ = file.keep_sums(&stretches::sums(block.data()));
             file.sync_data()?;

@@ -1,50 +1,42 @@
-//! Which new blocks stay in the page cache.
+//! Which new blocks go through the page cache.
 //!
-//! A backup would fill all memory with blocks that nobody reads, and the kernel would have to find new pages for each of them. So
-//! only the newest stay, and those that were read. The pages of the others are used again.
+//! A backup would fill all memory with blocks that nobody reads, and finding pages for them takes longer than to hash them. So when
+//! many large blocks in a row were not read, the next ones go straight to the disk, until somebody reads a new one again.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{BlockName, Form};
+use super::BlockName;
 
-/// A smaller file is not worth opening again.
+/// A smaller file always goes through the page cache.
 const FILE_MIN_BYTES: usize = 256 << 10;
-/// So many files stay, of each block folder: 1 GiB with blocks of the default size.
-const FILES_MAX: usize = 1024;
+/// So many larger ones do so before one of them is read, in each block folder: 256 MiB with blocks of the default size.
+const UNREAD_MAX: usize = 256;
 
-/// The large blocks that were written last.
+/// The large blocks that were written since a new one was read; the last [`UNREAD_MAX`] of them.
 #[derive(Default)]
-pub(super) struct RecentBlocks(Mutex<Written>);
-
-#[derive(Default)]
-struct Written {
-    order: VecDeque<(BlockName, Form)>,
-    never_read: BTreeSet<BlockName>,
-}
+pub(super) struct RecentBlocks(Mutex<VecDeque<BlockName>>);
 
 impl RecentBlocks {
-    /// Notes a new file. Returns the one that is to leave the page cache for it.
-    pub(super) fn wrote(&self, name: BlockName, form: Form, bytes: usize) -> Option<(BlockName, Form)> {
+    /// Notes a new file, and says whether it is to bypass the page cache.
+    pub(super) fn bypasses(&self, name: BlockName, bytes: usize) -> bool {
         if bytes < FILE_MIN_BYTES {
-            return None;
+            return false;
         }
-        let mut written = self.written();
-        written.order.push_back((name, form));
-        written.never_read.insert(name);
-        if written.order.len() <= FILES_MAX {
-            return None;
-        }
-        let oldest = written.order.pop_front()?;
-        written.never_read.remove(&oldest.0).then_some(oldest)
+        let mut unread = self.unread();
+        unread.push_back(name);
+        unread.len() > UNREAD_MAX && unread.pop_front().is_some()
     }
 
-    /// From now on the kernel decides how long this block stays.
+    /// Notes that a block was read.
     pub(super) fn read(&self, name: BlockName) {
-        self.written().never_read.remove(&name);
+        let mut unread = self.unread();
+        if unread.contains(&name) {
+            unread.clear();
+        }
     }
 
-    fn written(&self) -> MutexGuard<'_, Written> {
+    fn unread(&self) -> MutexGuard<'_, VecDeque<BlockName>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -54,16 +46,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_large_block_leaves_unless_it_was_read() {
-        let (recent, name) = (RecentBlocks::default(), |number: usize| {
-            BlockName::of(&number.to_le_bytes())
-        });
-        let write = |number, bytes| recent.wrote(name(number), Form::Raw, bytes).map(|(name, _)| name);
-        assert!((0..FILES_MAX).all(|number| write(number, FILE_MIN_BYTES).is_none()));
-        recent.read(name(1));
-        assert_eq!(write(FILES_MAX, FILE_MIN_BYTES - 1), None);
-        let left = [1, 2, 3].map(|more| write(FILES_MAX + more, FILE_MIN_BYTES));
-        assert_eq!(left, [Some(name(0)), None, Some(name(2))]);
-        assert_eq!(recent.written().never_read.len(), FILES_MAX);
+    fn large_blocks_bypass_the_page_cache_while_new_ones_are_not_read() {
+        let recent = RecentBlocks::default();
+        let name = |number: usize| BlockName::of(&number.to_le_bytes());
+        let bypasses = |number| recent.bypasses(name(number), FILE_MIN_BYTES);
+        assert!(!(0..UNREAD_MAX).any(bypasses));
+        assert!(bypasses(UNREAD_MAX));
+        assert!(!recent.bypasses(name(UNREAD_MAX + 1), FILE_MIN_BYTES - 1));
+        recent.read(name(0));
+        assert!(bypasses(UNREAD_MAX + 2), "an old block says nothing of new ones");
+        recent.read(name(UNREAD_MAX));
+        assert!(!(1000..1000 + UNREAD_MAX).any(bypasses));
     }
 }
