@@ -42,9 +42,8 @@ impl BlockFolder {
         }
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
         // The rest is usually there if its ends are.
-        let is_cached = [within.start, within.end - 1]
-            .iter()
-            .all(|at| file.read_cached(*at as u64, &mut [0]));
+        let has = |at: usize| file.read_cached(at as u64, &mut [0]);
+        let is_cached = has(within.start) && (within.len() < STRETCH_BYTES || has(within.end - 1));
         let sums = is_cached.then(|| file.sums().ok().flatten()).flatten()?;
         self.was_read(name);
         Some(CachedBlock {
