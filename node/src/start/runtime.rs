@@ -8,8 +8,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Builds without optimisation keep so much on the stack that the usual 2 MiB overflow.
 const STACK_BYTES: usize = 16 << 20;
-/// A thread that is so much nicer gets a third of what another one gets, where both want one processor.
-const DOWNLOADS_NICER_BY: i32 = 5;
+/// A thread that is so much nicer gets a ninth of what another one gets, where both want one processor.
+const DOWNLOADS_NICER_BY: i32 = 10;
 
 /// A runtime for nodes, which may open as many files as the system lets them: each connection of a client is one.
 pub(crate) fn runtime() -> io::Result<Runtime> {
