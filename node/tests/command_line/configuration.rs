@@ -3,12 +3,13 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::generated::Servers;
 use super::support::{Running, fails, free_ports, get, health, json, ok, text, trellis};
 
 /// Nobody.
@@ -16,31 +17,14 @@ const STRANGER: u32 = 65_534;
 /// Says to a test that its process is the first of a machine of its own, as far as mounts and processes go.
 const MACHINE: &str = "TRELLIS_TEST_MACHINE";
 
-/// A cluster as `trellis config generate` writes it, without a first access key: nothing is stored in it yet.
-struct Cluster {
-    home: tempfile::TempDir,
-    s3: u16,
-}
-
-impl Cluster {
-    fn generate(nodes: u16) -> Self {
-        let (home, s3) = (tempfile::tempdir().unwrap(), free_ports(2 * nodes));
-        let (address, count) = (format!("127.0.0.1:{s3}"), nodes.to_string());
-        let generate = ["config", "generate", "--nodes", &count, "--s3", &address, "--folder"];
-        ok(&[&generate[..], &[text(home.path())]].concat());
-        let cluster = Cluster { home, s3 };
+impl Servers {
+    /// A cluster without a first access key: nothing is stored in it yet.
+    fn empty(nodes: u16) -> Self {
+        let cluster = Servers::generate(nodes, 2 * nodes);
         for node in 1..=nodes {
             cluster.edit(node, "first_access_key_file", "# first_access_key_file");
         }
         cluster
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.home.path().join(name)
-    }
-
-    fn config(&self, node: u16) -> String {
-        text(&self.path(&format!("node-{node}.toml"))).to_owned()
     }
 
     fn edit(&self, node: u16, from: &str, to: &str) {
@@ -50,16 +34,11 @@ impl Cluster {
     }
 
     fn endpoint(&self, node: u16) -> String {
-        format!("http://127.0.0.1:{}", self.s3 + node - 1)
-    }
-
-    fn start(&self, node: u16) -> Running {
-        let log = self.path(&format!("node-{node}.log"));
-        Running::start(&["server", "--config", &self.config(node)], &log)
+        format!("http://127.0.0.1:{}", self.ports + node - 1)
     }
 
     fn run(&self, node: u16) -> Running {
-        let mut running = self.start(node);
+        let mut running = self.spawn(node);
         running.wait_until_healthy(&self.endpoint(node));
         running
     }
@@ -79,7 +58,7 @@ fn stop(node: Running) {
 
 #[test]
 fn a_first_layout_is_corrected_until_something_is_stored_and_then_changed_as_the_error_says() {
-    let cluster = Cluster::generate(1);
+    let cluster = Servers::empty(1);
     let config = cluster.config(1);
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2");
     for command in [&["server", "--config", &config][..], &["config", "check", &config]] {
@@ -146,7 +125,7 @@ fn a_first_layout_is_corrected_until_something_is_stored_and_then_changed_as_the
 
 #[test]
 fn a_new_node_takes_the_first_layout_of_an_older_cluster_as_it_is() {
-    let cluster = Cluster::generate(1);
+    let cluster = Servers::empty(1);
     let new = cluster.path("new");
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2000");
     ok(&["node", "init", "--data", text(&new)]);
@@ -158,7 +137,7 @@ fn a_new_node_takes_the_first_layout_of_an_older_cluster_as_it_is() {
 
 #[test]
 fn a_configuration_is_the_same_however_an_editor_saves_it() {
-    let cluster = Cluster::generate(1);
+    let cluster = Servers::empty(1);
     let config = cluster.config(1);
     let (check, plain) = (["config", "check", &config], fs::read_to_string(&config).unwrap());
     let good = ok(&check);
@@ -185,7 +164,7 @@ fn a_configuration_is_the_same_however_an_editor_saves_it() {
 
 #[test]
 fn variables_name_the_node_unless_an_option_does() {
-    let cluster = Cluster::generate(1);
+    let cluster = Servers::empty(1);
     let (config, data) = (cluster.config(1), cluster.path("node-1"));
     let run = |arguments: &[&str], set: &[(&str, &str)]| {
         let mut command = trellis(arguments);
@@ -269,8 +248,8 @@ fn owners(folder: &Path) -> Vec<(String, u32)> {
 
 #[test]
 fn the_original_of_a_copied_folder_says_that_there_are_two() {
-    let cluster = Cluster::generate(2);
-    let (mut first, mut original) = (cluster.start(1), cluster.start(2));
+    let cluster = Servers::empty(2);
+    let (mut first, mut original) = (cluster.spawn(1), cluster.spawn(2));
     first.wait_until_healthy(&cluster.endpoint(1));
     original.wait_until_healthy(&cluster.endpoint(2));
     // Two replicas have to take a row, so the other one has welcomed this life of the original.
@@ -285,17 +264,17 @@ fn the_original_of_a_copied_folder_says_that_there_are_two() {
     let elsewhere = config
         .replace("data_folder = \"node-2\"", "data_folder = \"copy\"")
         .replacen(
-            &format!("listen = \"127.0.0.1:{}\"", cluster.s3 + 1),
+            &format!("listen = \"127.0.0.1:{}\"", cluster.ports + 1),
             &format!("listen = \"127.0.0.1:{ports}\""),
             1,
         )
         .replacen(
-            &format!("listen = \"127.0.0.1:{}\"", cluster.s3 + 3),
+            &format!("listen = \"127.0.0.1:{}\"", cluster.ports + 3),
             &format!("listen = \"127.0.0.1:{}\"", ports + 1),
             1,
         );
     fs::write(cluster.config(3), elsewhere).unwrap();
-    let _copy = cluster.start(3);
+    let _copy = cluster.spawn(3);
     let status = || json(&["status", "--json", "--config", &cluster.config(2)]);
     let other = format!("127.0.0.1:{}", ports + 1);
     original.wait_until("it knows of the other, and where that is", || {
@@ -310,7 +289,7 @@ fn the_original_of_a_copied_folder_says_that_there_are_two() {
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("WARNING  there are two of this node"), "{shown}");
     stop(original);
-    let mut original = cluster.start(2);
+    let mut original = cluster.spawn(2);
     original.wait_until("it still says so after a restart", refused);
 }
 
@@ -436,8 +415,8 @@ fn lose_sight_of_a_disk() {
 }
 
 /// A node with blocks on a disk at /mnt/a, as a service that may write to these paths; then the machine unmounts the disk.
-fn lose_a_disk(allowed: &str, data: &str) -> (Cluster, Running) {
-    let cluster = Cluster::generate(1);
+fn lose_a_disk(allowed: &str, data: &str) -> (Servers, Running) {
+    let cluster = Servers::empty(1);
     let (disk, folder) = (cluster.path("disk"), cluster.path("disk/blocks"));
     fs::create_dir(&disk).unwrap();
     must("mount", &["-t", "tmpfs", "none", text(&disk)]);
@@ -462,9 +441,9 @@ fn lose_a_disk(allowed: &str, data: &str) -> (Cluster, Running) {
 
 #[test]
 fn prometheus_is_answered_where_the_configuration_says() {
-    let (cluster, port) = (Cluster::generate(1), free_ports(1));
+    let (cluster, port) = (Servers::empty(1), free_ports(1));
     cluster.edit(1, "[s3]", &format!("[metrics]\nlisten = \"127.0.0.1:{port}\"\n\n[s3]"));
-    let mut node = cluster.start(1);
+    let mut node = cluster.spawn(1);
     node.wait_until_healthy(&cluster.endpoint(1));
     assert_eq!(get(&cluster.endpoint(1), "/photos/cat.jpg").unwrap().0, 404);
 

@@ -1,55 +1,16 @@
 //! A node is replaced by another one at its address, and forgotten: by the commands that people type, on servers of their own.
 
 use std::fs;
-use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::support::{Running, fails, free_ports, json, ok, status, text};
+use super::generated::Servers;
+use super::support::{fails, json, ok, status, text};
 
 /// Enough of an id to tell nodes apart.
 const ID_DIGITS: usize = 16;
 
-/// Three servers as `trellis config generate` writes them, and more that people make.
-struct Servers {
-    home: tempfile::TempDir,
-    /// For S3, then for links, of each.
-    ports: u16,
-}
-
 impl Servers {
-    fn generate() -> Self {
-        let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(8));
-        let s3 = format!("127.0.0.1:{ports}");
-        ok(&[
-            "config",
-            "generate",
-            "--nodes",
-            "3",
-            "--folder",
-            text(home.path()),
-            "--s3",
-            &s3,
-        ]);
-        Servers { home, ports }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.home.path().join(name)
-    }
-
-    fn config(&self, number: usize) -> String {
-        text(&self.path(&format!("node-{number}.toml"))).to_owned()
-    }
-
-    fn start(&self, number: usize) -> Running {
-        let log = self.path(&format!("node-{number}.log"));
-        let mut node = Running::start(&["server", "--config", &self.config(number)], &log);
-        let socket = self.path(&format!("node-{number}/admin.sock"));
-        node.wait_until("it can be asked", || socket.exists());
-        node
-    }
-
     /// A new node with the configuration of the third one: its addresses too.
     fn make_fourth(&self) {
         ok(&["node", "init", "--data", text(&self.path("node-4"))]);
@@ -68,31 +29,25 @@ impl Servers {
         fs::write(self.config(3), moved).unwrap();
     }
 
-    fn id(&self, number: usize) -> String {
-        let id = ok(&["node", "id", "--data", text(&self.path(&format!("node-{number}")))]);
-        id[..ID_DIGITS].to_owned()
-    }
-
-    /// What a command says that the node `number` is asked.
-    fn says(&self, number: usize, arguments: &[&str]) -> String {
-        ok(&[arguments, &["--config", &self.config(number)]].concat())
+    fn short_id(&self, number: u16) -> String {
+        self.id(number)[..ID_DIGITS].to_owned()
     }
 
     fn refuses(&self, arguments: &[&str]) -> String {
         fails(1, &[arguments, &["--config", &self.config(1)]].concat())
     }
 
-    fn lists(&self, by: usize, id: &str) -> bool {
+    fn lists(&self, by: u16, id: &str) -> bool {
         self.says(by, &["node", "list"]).contains(id)
     }
 
-    fn is_connected(&self, by: usize, to: &str) -> bool {
+    fn is_connected(&self, by: u16, to: &str) -> bool {
         let nodes = json(&["node", "list", "--json", "--config", &self.config(by)]);
         let mut nodes = nodes.as_array().unwrap().iter();
         nodes.any(|node| node["id"].as_str().unwrap().starts_with(to) && node["state"] == "connected")
     }
 
-    fn log_lines(&self, number: usize, words: &str) -> usize {
+    fn log_lines(&self, number: u16, words: &str) -> usize {
         let log = fs::read_to_string(self.path(&format!("node-{number}.log"))).unwrap();
         log.lines().filter(|line| line.contains(words)).count()
     }
@@ -100,20 +55,20 @@ impl Servers {
 
 #[test]
 fn a_node_that_was_replaced_at_its_address_is_forgotten_by_all_until_it_runs_again() {
-    let servers = Servers::generate();
+    let servers = Servers::generate(3, 8);
     let [mut one, two, three] = [1, 2, 3].map(|number| servers.start(number));
-    let old = servers.id(3);
+    let old = servers.short_id(3);
     one.wait_until("all are connected", || {
-        servers.is_connected(1, &old) && servers.is_connected(2, &old) && servers.is_connected(1, &servers.id(2))
+        servers.is_connected(1, &old) && servers.is_connected(2, &old) && servers.is_connected(1, &servers.short_id(2))
     });
     assert!(three.stop_by(Signal::TERM).success());
     servers.make_fourth();
-    let (new, mut four) = (servers.id(4), servers.start(4));
+    let (new, mut four) = (servers.short_id(4), servers.start(4));
     let moved = format!(
         "node {old} is not at 127.0.0.1:{} any more: node {new} answers there. ",
         servers.ports + 5
     );
-    let status_of = |number: usize| status(&["--config", &servers.config(number)]);
+    let status_of = |number: u16| status(&["--config", &servers.config(number)]);
     one.wait_until("it says who answers there, and what to do", || {
         let next = format!("trellis node replace {old} {new} --config");
         status_of(1).contains(&format!("{moved}If that one is to take its place: {next}"))
@@ -156,7 +111,7 @@ fn a_node_that_was_replaced_at_its_address_is_forgotten_by_all_until_it_runs_aga
 
     for (wrong, why) in [
         (new.as_str(), "has a part in the layout"),
-        (&servers.id(1), "is the one that you ask"),
+        (&servers.short_id(1), "is the one that you ask"),
         ("nobody", "no node is known whose id begins with \"nobody\""),
         ("", "several nodes begin with"),
     ] {

@@ -1,34 +1,20 @@
 //! A node is made; though no layout names it, it finds a running cluster by one address, and is found again where it moves.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::generated::Servers;
 use super::support::{Running, fails, free_ports, json, ok, status, text, trellis};
 
-/// Two servers as `trellis config generate` writes them, and a third with a configuration like theirs, in which only
-/// the first one's address is right.
-struct Pair {
-    home: tempfile::TempDir,
-    /// For S3, then for links.
-    ports: u16,
-}
-
-impl Pair {
-    fn generate() -> Self {
-        let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(8));
-        let s3 = format!("127.0.0.1:{ports}");
-        let folder = text(home.path());
-        ok(&["config", "generate", "--nodes", "2", "--folder", folder, "--s3", &s3]);
-        let pair = Pair { home, ports };
+impl Servers {
+    /// Two servers, and a third with a configuration like theirs, in which only the first one's address is right.
+    fn pair() -> Self {
+        let pair = Servers::generate(2, 8);
         ok(&["node", "init", "--data", text(&pair.path("node-3"))]);
         pair
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.home.path().join(name)
     }
 
     /// The third one's configuration, with its port for links.
@@ -51,25 +37,8 @@ impl Pair {
         fs::write(self.path("node-3.toml"), config).unwrap();
     }
 
-    fn config(&self, number: usize) -> String {
-        text(&self.path(&format!("node-{number}.toml"))).to_owned()
-    }
-
-    fn start(&self, number: usize) -> Running {
-        let log = self.path(&format!("node-{number}.log"));
-        let mut node = Running::start(&["server", "--config", &self.config(number)], &log);
-        let socket = self.path(&format!("node-{number}/admin.sock"));
-        node.wait_until("it can be asked", || socket.exists());
-        node
-    }
-
-    fn id(&self, number: usize) -> String {
-        let id = ok(&["node", "id", "--data", text(&self.path(&format!("node-{number}")))]);
-        id.trim().to_owned()
-    }
-
     /// Where a node is connected to another one, as it says.
-    fn connected_at(&self, number: usize, to: usize) -> Option<String> {
+    fn connected_at(&self, number: u16, to: u16) -> Option<String> {
         let nodes = json(&["node", "list", "--json", "--config", &self.config(number)]);
         let id = self.id(to);
         let found = nodes
@@ -126,7 +95,7 @@ fn a_node_is_made_once_and_not_among_other_files() {
 
 #[test]
 fn a_third_node_finds_the_others_by_one_address_and_is_found_where_it_moves() {
-    let pair = Pair::generate();
+    let pair = Servers::pair();
     let (first_port, second_port) = (pair.ports + 5, pair.ports + 6);
     pair.write_third(first_port);
     let mut nodes = [1, 2, 3].map(|number| pair.start(number));
@@ -154,7 +123,7 @@ fn a_third_node_finds_the_others_by_one_address_and_is_found_where_it_moves() {
 
 #[test]
 fn a_node_is_introduced_by_hand() {
-    let pair = Pair::generate();
+    let pair = Servers::pair();
     let links = pair.ports + 5;
     pair.write_third(links);
     // It knows no address that is right.
@@ -182,7 +151,7 @@ fn a_node_is_introduced_by_hand() {
 
 #[test]
 fn who_joins_with_another_secret_is_told_so_and_not_to_be_looked_for_elsewhere() {
-    let pair = Pair::generate();
+    let pair = Servers::pair();
     pair.write_third(pair.ports + 5);
     ok(&["config", "secret", text(&pair.path("other.secret"))]);
     let config = fs::read_to_string(pair.path("node-3.toml")).unwrap();

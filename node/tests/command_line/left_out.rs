@@ -1,33 +1,16 @@
 //! A node that is away for long when a layout is applied: by the commands that people type, on servers of their own.
 
 use std::fs;
-use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::support::{Running, fails, free_ports, json, ok, status, text, trellis};
-
-/// Servers as `trellis config generate` writes them, which wait for nobody.
-struct Servers {
-    home: tempfile::TempDir,
-}
+use super::generated::Servers;
+use super::support::{Running, fails, json, status, trellis};
 
 impl Servers {
-    fn generate(nodes: usize) -> Self {
-        let home = tempfile::tempdir().unwrap();
-        let s3 = format!("127.0.0.1:{}", free_ports(3 * nodes as u16));
-        let count = nodes.to_string();
-        ok(&[
-            "config",
-            "generate",
-            "--nodes",
-            &count,
-            "--folder",
-            text(home.path()),
-            "--s3",
-            &s3,
-        ]);
-        let servers = Servers { home };
+    /// Servers that wait for nobody.
+    fn impatient(nodes: u16) -> Self {
+        let servers = Servers::generate(nodes, 3 * nodes);
         for number in 1..=nodes {
             let mut config = fs::read_to_string(servers.config(number)).unwrap();
             assert!(!config.contains("[limits]"));
@@ -37,43 +20,19 @@ impl Servers {
         servers
     }
 
-    fn config(&self, number: usize) -> PathBuf {
-        self.home.path().join(format!("node-{number}.toml"))
-    }
-
-    fn start(&self, number: usize) -> Running {
-        let log = self.home.path().join(format!("node-{number}.log"));
-        let mut node = Running::start(&["server", "--config", text(&self.config(number))], &log);
-        let socket = self.home.path().join(format!("node-{number}/admin.sock"));
-        node.wait_until("it can be asked", || socket.exists());
-        node
-    }
-
-    fn says(&self, arguments: &[&str]) -> String {
-        ok(&[arguments, &["--config", text(&self.config(1))]].concat())
-    }
-
     fn status(&self) -> String {
-        status(&["--config", text(&self.config(1))])
+        status(&["--config", &self.config(1)])
     }
 
     /// A layout that keeps the fourth node, which is away: all commands say that it is not done, and why.
     fn waits_for_the_fourth(&self) {
-        let id = |number: usize| {
-            ok(&[
-                "node",
-                "id",
-                "--data",
-                text(&self.home.path().join(format!("node-{number}"))),
-            ])
-        };
-        let (first, fourth) = (id(1), id(4));
+        let (first, fourth) = (self.id(1), self.id(4));
         let fourth = &fourth[..16];
-        self.says(&["layout", "config", "--away", "keep"]);
-        self.says(&["layout", "assign", first.trim(), "--zone", "attic"]);
-        let config = text(&self.config(1)).to_owned();
+        self.says(1, &["layout", "config", "--away", "keep"]);
+        self.says(1, &["layout", "assign", &first, "--zone", "attic"]);
+        let config = self.config(1);
         let waited = fails(1, &["layout", "apply", "--wait", "--config", &config]);
-        let (history, status) = (self.says(&["layout", "history"]), self.status());
+        let (history, status) = (self.says(1, &["layout", "history"]), self.status());
         for said in [waited, history] {
             assert!(
                 said.contains(&format!("Waiting for {fourth}, which cannot be reached")),
@@ -86,7 +45,7 @@ impl Servers {
 
     /// Nodes that the first one is connected to, and itself.
     fn connected(&self) -> usize {
-        let nodes = json(&["node", "list", "--json", "--config", text(&self.config(1))]);
+        let nodes = json(&["node", "list", "--json", "--config", &self.config(1)]);
         let is_up = |node: &&serde_json::Value| node["state"] == "connected" || node["state"] == "this-node";
         nodes.as_array().unwrap().iter().filter(is_up).count()
     }
@@ -94,39 +53,32 @@ impl Servers {
 
 #[test]
 fn what_it_stored_goes_to_others_and_it_has_a_part_again_when_it_is_back() {
-    let servers = Servers::generate(4);
+    let servers = Servers::impatient(4);
     let mut running: Vec<Running> = (1..=4).map(|number| servers.start(number)).collect();
     running[0].wait_until("all are connected", || servers.connected() == 4);
     running.pop().unwrap().kill();
     running[0].wait_until("one is missed", || servers.connected() == 3);
     running[0].wait_until("it has been asked in vain, and all is counted", || {
-        let preview = trellis(&["layout", "preview", "--config", text(&servers.config(1))]).output();
+        let preview = trellis(&["layout", "preview", "--config", &servers.config(1)]).output();
         String::from_utf8(preview.unwrap().stdout).unwrap().contains("LEFT OUT")
     });
     servers.waits_for_the_fourth();
-    servers.says(&["layout", "config", "--away", "keep"]);
-    let refused = fails(1, &["layout", "preview", "--config", text(&servers.config(1))]);
+    servers.says(1, &["layout", "config", "--away", "keep"]);
+    let refused = fails(1, &["layout", "preview", "--config", &servers.config(1)]);
     assert!(refused.contains("how it is already"), "{refused}");
-    servers.says(&["layout", "revert"]);
+    servers.says(1, &["layout", "revert"]);
     let refused = fails(
         1,
-        &[
-            "layout",
-            "apply",
-            "--hash",
-            "no-such",
-            "--config",
-            text(&servers.config(1)),
-        ],
+        &["layout", "apply", "--hash", "no-such", "--config", &servers.config(1)],
     );
     assert!(refused.contains("not what was previewed"), "{refused}");
-    let applied = servers.says(&["layout", "apply", "--wait"]);
+    let applied = servers.says(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("everything is where it belongs"), "{applied}");
     running[0].wait_until("all is full", || servers.status().contains("full:"));
 
     let mut back = servers.start(4);
     running[0].wait_until("it is back", || servers.connected() == 4);
-    let shown = servers.says(&["layout", "show"]);
+    let shown = servers.says(1, &["layout", "show"]);
     assert!(
         shown.contains("LEFT OUT") && shown.contains("Back, after it was left out"),
         "{shown}"
@@ -136,9 +88,9 @@ fn what_it_stored_goes_to_others_and_it_has_a_part_again_when_it_is_back() {
         status.contains("was left out of the layout while it was away"),
         "{status}"
     );
-    let applied = servers.says(&["layout", "apply", "--wait"]);
+    let applied = servers.says(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("everything is where it belongs"), "{applied}");
-    let shown = servers.says(&["layout", "show"]);
+    let shown = servers.says(1, &["layout", "show"]);
     assert!(!shown.contains("LEFT OUT"), "{shown}");
     back.wait_until("it stores", || servers.status().contains("full:"));
     running

@@ -5,6 +5,7 @@
 mod admin_port;
 mod configuration;
 mod forgetting;
+mod generated;
 mod joining;
 mod layout_commands;
 mod left_out;
