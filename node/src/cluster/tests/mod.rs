@@ -21,13 +21,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::{Answer, Call, Envelope, Peer};
 
@@ -39,6 +37,7 @@ use crate::env::Boxed;
 use crate::link::{Message, Network, PeerId, Service};
 use crate::storage::{BlockName, Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, Rows};
 use crate::store::{ClusterStore, SecretWrapping};
+use crate::testing::fixtures::{get, key, member, origin};
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::{SimulatedNode, Simulation};
 
@@ -115,10 +114,6 @@ struct Sites {
     bucket: BucketInfo,
 }
 
-fn member(number: u8) -> Member {
-    Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
-}
-
 fn site(world: &World, node: SimulatedNode, member: &Member, left: Left) -> Site {
     let World {
         network,
@@ -178,17 +173,6 @@ fn site(world: &World, node: SimulatedNode, member: &Member, left: Left) -> Site
         handed,
         _network: network,
     }
-}
-
-fn origin() -> Origin {
-    Origin {
-        caller: AccessKey("caller".to_owned()),
-        invocation: None,
-    }
-}
-
-fn key(name: &str) -> ObjectKey {
-    ObjectKey::parse(name).unwrap()
 }
 
 impl Sites {
@@ -260,14 +244,7 @@ impl Sites {
     }
 
     async fn get(&self, at: usize, name: &str) -> Result<Bytes, StoreError> {
-        let reader = self.sites[at].store.get_object(&self.bucket, &key(name)).await?;
-        let size = reader.info().size;
-        let mut stream = reader.read(0..size);
-        let mut body = Vec::new();
-        while let Some(part) = stream.next().await {
-            body.extend_from_slice(&part?);
-        }
-        Ok(body.into())
+        Ok(get(&self.sites[at].store, &self.bucket, name).await?.into())
     }
 
     async fn delete(&self, at: usize, name: &str) -> Result<(), StoreError> {

@@ -8,7 +8,8 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
 use trellis_s3api::store::{CopyObject, ObjectStore};
 
-use super::collection::{Cluster, LONG, bytes, key, names};
+use super::collection::{Cluster, LONG, bytes, names};
+use crate::testing::fixtures::key;
 use crate::testing::simulation::Simulation;
 
 impl Cluster {

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use tempfile::TempDir;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
 
 use super::collection_on_disk::{Life, begin_with};
+use crate::testing::fixtures::origin;
 
 const BLOCK_BYTES: usize = 300_000;
 
@@ -41,10 +42,7 @@ async fn read(life: &Life, bucket: &BucketInfo, key: &ObjectKey, range: Range<us
 async fn every_range_is_right_and_damage_is_not_served() {
     let folder = TempDir::new().unwrap();
     let life = begin_with(folder.path(), &Arc::default(), BLOCK_BYTES);
-    let origin = Origin {
-        caller: AccessKey("caller".to_owned()),
-        invocation: None,
-    };
+    let origin = origin();
     let name = BucketName::parse("bucket").unwrap();
     let bucket = life.store.create_bucket(&origin, &name).await.unwrap();
     let key = ObjectKey::parse("large").unwrap();

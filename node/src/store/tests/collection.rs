@@ -1,29 +1,26 @@
 //! The space of what is dead comes back, and nothing else goes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use trellis_s3api::body::Body as Incoming;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
-use trellis_spec::layout::{Knowledge, Layout, Member, initial};
-use trellis_spec::peer::Peer;
+use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockName, Body, Manifest, Object, Row};
 
-use super::member;
-use crate::cluster::{Collector, Coordinator, Limits, Replica, ReplicaService, Target};
-use crate::link::PeerId;
-use crate::storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use super::start;
+use crate::cluster::{Collector, Limits, Target};
+use crate::storage::{MemoryBlockDisk, MemoryDisk};
+use crate::store::ClusterStore;
 use crate::store::commit::object_target;
-use crate::store::{ClusterStore, SecretWrapping};
+use crate::testing::fixtures::{get, key, member, origin};
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::{SimulatedNode, Simulation};
 
@@ -74,10 +71,7 @@ impl Cluster {
         let nodes: Vec<SimulatedNode> = ["one", "two", "three"].map(|name| simulation.node(name)).into();
         let rows: Vec<MemoryDisk> = (0..3).map(|_| MemoryDisk::new()).collect();
         let blocks: Vec<MemoryBlockDisk> = (0..3).map(|_| MemoryBlockDisk::new()).collect();
-        let origin = Origin {
-            caller: AccessKey("caller".to_owned()),
-            invocation: None,
-        };
+        let origin = origin();
         let boot = |at: usize| {
             let disks = (&rows[at], &blocks[at]);
             boot(&network, &nodes[at], &limits, &layout, &members[at], disks)
@@ -124,14 +118,7 @@ impl Cluster {
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
-        let reader = self.stores[1].get_object(&self.bucket, &key(name)).await?;
-        let size = reader.info().size;
-        let mut stream = reader.read(0..size);
-        let mut bytes = Vec::new();
-        while let Some(piece) = stream.next().await {
-            bytes.extend_from_slice(&piece?);
-        }
-        Ok(bytes)
+        get(&self.stores[1], &self.bucket, name).await
     }
 
     pub(crate) async fn begin(&self, name: &str) -> UploadId {
@@ -203,34 +190,15 @@ fn boot(
     limits: &Limits,
     layout: &Layout,
     member: &Member,
-    (rows, blocks): (&MemoryDisk, &MemoryBlockDisk),
+    disks: (&MemoryDisk, &MemoryBlockDisk),
 ) -> ClusterStore {
-    let env = node.env();
-    let flush = Flush::After {
-        least: Duration::from_micros(100),
-        most: Duration::from_millis(3),
-    };
-    let (rows, _) = MemoryRows::open(rows, env.clone(), flush).unwrap();
-    let peer = Peer {
-        me: member.id,
-        knowledge: Knowledge::of(layout.clone()),
-    };
-    let blocks = Arc::new(MemoryBlocks::open(blocks, env.clone(), Duration::from_millis(2)));
-    let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
-    let service = Arc::new(ReplicaService::new(replica.clone()));
-    let network = network.attach(node, PeerId(member.key), service);
-    let coordinator = Arc::new(Coordinator::new(env.clone(), limits.clone(), replica, network));
-    let collector = Collector::new(coordinator.clone());
+    let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
+    let collector = Collector::new(store.coordinator.clone());
     env.spawner.spawn("collector", Box::pin(collector.run()));
-    let store = ClusterStore::new(coordinator, SecretWrapping::new(&[7; 32]));
     env.spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
     env.spawner
         .spawn("lifecycle", Box::pin(store.clone().carry_out_lifecycles()));
     store
-}
-
-pub(crate) fn key(name: &str) -> ObjectKey {
-    ObjectKey::parse(name).unwrap()
 }
 
 /// Bytes of some blocks that are all different, and different for each seed.

@@ -8,19 +8,18 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
-use trellis_s3api::object::ObjectKey;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject, read_whole};
 use trellis_spec::layout::{Knowledge, initial};
 use trellis_spec::peer::Peer;
 
-use super::member;
 use crate::cluster::{Collected, Collector, Coordinator, Limits, Replica};
 use crate::env::{Boxed, Clock, Env};
 use crate::link::{Lane, LinkError, Message, Network, PeerId};
 use crate::storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
 use crate::store::{ClusterStore, SecretWrapping};
+use crate::testing::fixtures::{key, member, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
 const HOUR_US: u64 = 3_600_000_000;
@@ -105,10 +104,6 @@ fn files(folder: &Path) -> usize {
     entries.map(|path| if path.is_dir() { files(&path) } else { 1 }).sum()
 }
 
-fn key(name: &str) -> ObjectKey {
-    ObjectKey::parse(name).unwrap()
-}
-
 async fn put(life: &Life, origin: &Origin, bucket: &BucketInfo, name: &str, seed: u8) {
     let body: Vec<u8> = (0..3).flat_map(|block| vec![seed + block; BLOCK_BYTES]).collect();
     life.store
@@ -122,10 +117,7 @@ async fn a_killed_process_goes_on_where_it_was() {
     let folder = TempDir::new().unwrap();
     let blocks = folder.path().join("blocks");
     let ahead_us = Arc::new(AtomicU64::new(0));
-    let origin = Origin {
-        caller: AccessKey("caller".to_owned()),
-        invocation: None,
-    };
+    let origin = origin();
     let mut life = begin(folder.path(), &ahead_us);
     let name = BucketName::parse("bucket").unwrap();
     let bucket = life.store.create_bucket(&origin, &name).await.unwrap();

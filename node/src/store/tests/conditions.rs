@@ -8,8 +8,9 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Etag, ObjectInfo};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 
-use super::collection::{Cluster, key};
+use super::collection::Cluster;
 use crate::cluster::Limits;
+use crate::testing::fixtures::key;
 use crate::testing::simulation::Simulation;
 
 /// Enough that it is looked at the row first.

@@ -28,38 +28,35 @@ use super::{ClusterStore, SecretWrapping};
 use crate::cluster::{Coordinator, Limits, Replica, ReplicaService};
 use crate::link::PeerId;
 use crate::storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use crate::testing::fixtures::member;
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::{SimulatedNode, Simulation};
 
-fn member(number: u8) -> Member {
-    Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
-}
-
-fn start(network: &SimulatedNetwork, node: &SimulatedNode, layout: &Layout, member: &Member) -> ClusterStore {
+/// The store of a node on these disks; nothing runs in the background.
+fn start(
+    network: &SimulatedNetwork,
+    node: &SimulatedNode,
+    limits: &Limits,
+    layout: &Layout,
+    member: &Member,
+    (rows, blocks): (&MemoryDisk, &MemoryBlockDisk),
+) -> ClusterStore {
     let env = node.env();
     let flush = Flush::After {
         least: Duration::from_micros(100),
         most: Duration::from_millis(3),
     };
-    let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
+    let (rows, _) = MemoryRows::open(rows, env.clone(), flush).unwrap();
     let peer = Peer {
         me: member.id,
         knowledge: Knowledge::of(layout.clone()),
     };
-    let limits = Limits {
-        block_bytes: 1 << 18,
-        ..Limits::default()
-    };
-    let blocks = Arc::new(MemoryBlocks::open(
-        &MemoryBlockDisk::new(),
-        env.clone(),
-        Duration::from_millis(2),
-    ));
+    let blocks = Arc::new(MemoryBlocks::open(blocks, env.clone(), Duration::from_millis(2)));
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
     let service = Arc::new(ReplicaService::new(replica.clone()));
     let network = network.attach(node, PeerId(member.key), service);
     ClusterStore::new(
-        Arc::new(Coordinator::new(env, limits, replica, network)),
+        Arc::new(Coordinator::new(env, limits.clone(), replica, network)),
         SecretWrapping::new(&[7; 32]),
     )
 }
@@ -68,12 +65,15 @@ fn start(network: &SimulatedNetwork, node: &SimulatedNode, layout: &Layout, memb
 fn three(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
-    let names = ["one", "two", "three"];
-    let nodes = names.into_iter().map(|name| simulation.node(name));
-    nodes
-        .zip(&members)
-        .map(|(node, member)| start(network, &node, &layout, member))
-        .collect()
+    let limits = Limits {
+        block_bytes: 1 << 18,
+        ..Limits::default()
+    };
+    let fresh = |(name, member)| {
+        let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
+        start(network, &simulation.node(name), &limits, &layout, member, disks)
+    };
+    ["one", "two", "three"].into_iter().zip(&members).map(fresh).collect()
 }
 
 #[test]

@@ -3,29 +3,18 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::{Exceeded, StoreError};
-use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget, PutObject};
 
 use super::three;
 use crate::store::ClusterStore;
+use crate::testing::fixtures::{key, origin};
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::Simulation;
-
-fn origin() -> Origin {
-    Origin {
-        caller: AccessKey("caller".to_owned()),
-        invocation: None,
-    }
-}
-
-fn key(name: &str) -> ObjectKey {
-    ObjectKey::parse(name).unwrap()
-}
 
 async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, bytes: usize) -> Result<(), StoreError> {
     let body = Body::from_bytes(Bytes::from(vec![7; bytes]));

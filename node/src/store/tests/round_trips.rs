@@ -9,9 +9,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::store::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
@@ -22,6 +21,7 @@ use trellis_spec::stamp::Stamp;
 use super::{ClusterStore, three};
 use crate::store::ids::upload_id;
 use crate::store::uploads::complete::fingerprint;
+use crate::testing::fixtures::{key, origin};
 use crate::testing::network::{Faults, SimulatedNetwork};
 use crate::testing::simulation::Simulation;
 
@@ -48,10 +48,7 @@ fn at_a_distance<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenar
             ..Faults::none()
         };
         let stores = three(&simulation, &SimulatedNetwork::new(&simulation, faults));
-        let origin = Origin {
-            caller: AccessKey("caller".to_owned()),
-            invocation: None,
-        };
+        let origin = origin();
         let name = BucketName::parse("far-away").unwrap();
         let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
         let client = Client {
@@ -62,10 +59,6 @@ fn at_a_distance<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenar
         };
         scenario(client).await;
     });
-}
-
-fn key(name: &str) -> ObjectKey {
-    ObjectKey::parse(name).unwrap()
 }
 
 fn bytes(length: usize) -> Bytes {

@@ -13,8 +13,9 @@ use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{ObjectStore, PartTarget};
 
-use super::collection::{Cluster, LONG, bytes, key, limits, names};
+use super::collection::{Cluster, LONG, bytes, limits, names};
 use crate::cluster::Limits;
+use crate::testing::fixtures::key;
 use crate::testing::simulation::Simulation;
 
 const HOUR: Duration = Duration::from_secs(3600);
