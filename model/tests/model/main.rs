@@ -9,3 +9,25 @@ mod strides;
 mod svg;
 mod words;
 mod workbench;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use trellis_model::claim::transcript::Scenario;
+
+fn kept(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name)
+}
+
+fn scenario(name: &str) -> Scenario {
+    let bytes = fs::read(kept(name)).expect("the scenario is kept");
+    serde_json::from_slice(&bytes).expect("it is a scenario")
+}
+
+fn run(arguments: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_trellis-model"))
+        .args(arguments)
+        .output()
+        .expect("the program was built")
+}

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 
 use trellis_model::claim::transcript::Scenario;
 use trellis_model::claim::{self, Mutant};
 use trellis_model::worlds::rows::search::search;
 use trellis_model::worlds::rows::{Action, Fusion};
+
+use super::{kept, run, scenario};
 
 const SUSPECTS_BEGIN: &str = "sequenceDiagram
     title C12 suspects-read-again
@@ -34,24 +34,8 @@ const GATE_BEGIN: &str = "sequenceDiagram
     B-->>client0: to #35;0: accepted
 ";
 
-fn kept(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name)
-}
-
-fn scenario(name: &str) -> Scenario {
-    let bytes = fs::read(kept(name)).expect("the scenario is kept");
-    serde_json::from_slice(&bytes).expect("it is a scenario")
-}
-
 fn drawn(scenario: &Scenario) -> String {
     scenario.replay().expect("it can be walked").diagram.to_string()
-}
-
-fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_trellis-model"))
-        .args(arguments)
-        .output()
-        .expect("the program was built")
 }
 
 /// A line of a diagram behind its declarations: whom it names, by which arrow, and its text.

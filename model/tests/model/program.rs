@@ -3,30 +3,19 @@
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{fs, thread};
 
 use trellis_model::claim::Way;
-use trellis_model::claim::transcript::{ReplayError, Scenario, for_nodes};
+use trellis_model::claim::transcript::{ReplayError, for_nodes};
 use trellis_model::claim::{self, Claim};
 use trellis_model::program;
 use trellis_model::search::check::{Engine, Search};
 use trellis_model::workbench::trial;
 use trellis_model::worlds::rows::{Action, Verdict};
 
-fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_trellis-model"))
-        .args(arguments)
-        .output()
-        .expect("the program was built")
-}
-
-fn scenario(name: &str) -> Scenario {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name);
-    let bytes = fs::read(file).expect("the scenario is kept");
-    serde_json::from_slice(&bytes).expect("it is a scenario")
-}
+use super::{run, scenario};
 
 #[test]
 fn a_claim_is_checked_and_listed() {

@@ -1,23 +1,17 @@
 //! Scenarios, and the states of the explorer, as pictures.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use stateright::Model;
 use trellis_model::claim;
-use trellis_model::claim::transcript::Scenario;
 use trellis_model::story::svg::Picture;
 use trellis_model::worlds::rows::search::search;
 
-fn kept(name: &str) -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name)
-}
+use super::{kept, scenario};
 
 fn drawn(name: &str) -> String {
-    let bytes = fs::read(kept(name)).expect("the scenario is kept");
-    let scenario: Scenario = serde_json::from_slice(&bytes).expect("it is a scenario");
-    Picture::of(&scenario.replay().expect("it can be walked")).to_string()
+    Picture::of(&scenario(name).replay().expect("it can be walked")).to_string()
 }
 
 /// Every tag is closed by its own, and texts hold nothing that would open one.

@@ -16,7 +16,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::news::News;
 use super::rules::R;
-use super::state::{Call, Ended, Key, Node, OnRow, Stage, State, owner};
+use super::state::{Call, Ended, Key, Node, OnRow, Stage, State, old, owner};
 use super::{BlockWorld, Program, ROW_REPLICAS};
 
 /// The claim of the one deletion.
@@ -166,14 +166,5 @@ fn bucket(state: BucketState) -> Row {
 
 /// The row of a bucket that was created long ago.
 pub(super) fn old_bucket() -> Cell<Row> {
-    let ballot = Stamp::new(1, 0);
-    Cell {
-        promised: ballot,
-        accepted: Some(Accepted {
-            ballot,
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(bucket(BucketState::Active)),
-        }),
-    }
+    old(bucket(BucketState::Active))
 }

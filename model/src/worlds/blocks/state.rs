@@ -317,7 +317,7 @@ pub(super) fn old_upload(state: UploadState, until: u64) -> Cell<Row> {
     old(upload(state, until))
 }
 
-fn old(row: Row) -> Cell<Row> {
+pub(super) fn old(row: Row) -> Cell<Row> {
     let ballot = Stamp::new(1, 0);
     Cell {
         promised: ballot,
