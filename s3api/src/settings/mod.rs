@@ -16,9 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::access::Rules;
 use crate::bucket::BucketInfo;
+use crate::object::hex;
 use lifecycle::Lifecycle;
 
 /// All documents of a bucket together, in bytes.
@@ -185,6 +187,15 @@ impl PartialEq for Parsed {
 }
 
 impl Eq for Parsed {}
+
+/// A name for a rule that has none: the same for the same document, so that sending it again changes nothing.
+fn rule_name(document: &[u8], place: usize) -> String {
+    let digest = Sha256::new()
+        .chain_update(document)
+        .chain_update(place.to_le_bytes())
+        .finalize();
+    hex(digest.first_chunk::<16>().map_or(&[], |start| start))
+}
 
 #[cfg(test)]
 mod tests {

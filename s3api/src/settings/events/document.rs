@@ -4,12 +4,11 @@
 //! as MinIO writes them: `arn:minio:sqs::NAME:webhook`.
 
 use s3s::dto;
-use sha2::{Digest, Sha256};
 
 use super::{Notifications, Rule};
 use crate::http::fault::{Code, Fault};
 use crate::http::xml;
-use crate::object::hex;
+use crate::settings::rule_name;
 
 const RULES_MAX: usize = 100;
 const ID_MAX_CHARS: usize = 255;
@@ -77,7 +76,7 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
     let queues = configuration.queue_configurations.iter_mut().flatten();
     for (place, queue) in queues.enumerate() {
         let id = queue.id.take().filter(|id| !id.is_empty());
-        queue.id = Some(id.unwrap_or_else(|| name_of(document, place)));
+        queue.id = Some(id.unwrap_or_else(|| rule_name(document, place)));
         let rule = rule_of(queue)?;
         if !targets.contains(&rule.target) {
             let text = "There is no such webhook in the configuration of the nodes. An ARN is \
@@ -112,15 +111,6 @@ pub(super) fn parse(document: &[u8]) -> Result<Notifications, Fault> {
     let queues = configuration.queue_configurations.unwrap_or_default();
     let rules = queues.iter().filter_map(|queue| rule_of(queue).ok());
     Ok(Notifications { rules: rules.collect() })
-}
-
-/// A name for a rule that has none: the same for the same document, so that sending it again changes nothing.
-fn name_of(document: &[u8], place: usize) -> String {
-    let digest = Sha256::new()
-        .chain_update(document)
-        .chain_update(place.to_le_bytes())
-        .finalize();
-    hex(digest.first_chunk::<16>().map_or(&[], |start| start))
 }
 
 fn rule_of(queue: &dto::QueueConfiguration) -> Result<Rule, Fault> {

@@ -1,12 +1,12 @@
 //! Lifecycle rules as AWS writes them: which documents it takes, and what they say.
 
 use s3s::dto;
-use sha2::{Digest, Sha256};
 
 use super::{DAY_MS, Expiration, Filter, Lifecycle, RULES_MAX, Rule};
 use crate::http::fault::{Code, Fault};
 use crate::http::xml;
-use crate::object::{Timestamp, hex};
+use crate::object::Timestamp;
+use crate::settings::rule_name;
 use crate::tags::{Tag, Tags};
 
 const ID_MAX_CHARS: usize = 255;
@@ -27,7 +27,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(dto::BucketLifecycleConfiguratio
     let mut rules: Vec<Rule> = Vec::with_capacity(configuration.rules.len());
     for (place, rule) in configuration.rules.iter_mut().enumerate() {
         let id = rule.id.take().filter(|id| !id.is_empty());
-        let id = id.unwrap_or_else(|| name_of(document, place));
+        let id = id.unwrap_or_else(|| rule_name(document, place));
         if id.chars().count() > ID_MAX_CHARS {
             return Err(argument("ID length should not exceed allowed limit of 255"));
         }
@@ -43,15 +43,6 @@ pub(super) fn parse(document: &[u8]) -> Result<(dto::BucketLifecycleConfiguratio
         rules.push(meant);
     }
     Ok((configuration, Lifecycle { rules }))
-}
-
-/// A name for a rule that has none: the same for the same document, so that sending it again changes nothing.
-fn name_of(document: &[u8], place: usize) -> String {
-    let digest = Sha256::new()
-        .chain_update(document)
-        .chain_update(place.to_le_bytes())
-        .finalize();
-    hex(digest.first_chunk::<16>().map_or(&[], |start| start))
 }
 
 fn rule_of(id: String, rule: &dto::LifecycleRule) -> Result<Rule, Fault> {
