@@ -21,7 +21,7 @@ use trellis_node::cluster::{Limits, Replica, ReplicaService, decode, encode};
 use trellis_node::env::Env;
 use trellis_node::link::{Message, PeerId, Service};
 use trellis_node::storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
 use trellis_spec::layout::{Knowledge, Layout, LayoutMark, Member, Partition, initial};
 use trellis_spec::peer::{Answer, Call, Envelope, Peer};
 use trellis_spec::register::{Accepted, Content, OpId, Request};

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use trellis_spec::digest::leaves::{Digest, Tree};
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::{Digest, Tree};
 
 /// Trees that are remembered, of 10 KiB each at most: one for each partition, as a rule. A large one may take a minute to read
 /// at one replica, while another goes on through hundreds that are small. What is forgotten too soon is compared again some
