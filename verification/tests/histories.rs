@@ -387,7 +387,7 @@ proptest! {
         let is_good = keys.values().all(|key| brute::is_linearizable(&key.steps));
         prop_assert_eq!(check(&history).is_good(), is_good, "{:#?}", history);
         if let Some(key) = keys.get("k")
-            && let linear::Verdict::Violated { step } = linear::check(&key.steps)
+            && let linear::Linearizability::Violated { step } = linear::check(&key.steps)
         {
             let conflict = conflict::shrink(&key.steps, step);
             let blamed: Vec<usize> = conflict.steps.iter().map(|&index| key.steps[index].operation).collect();

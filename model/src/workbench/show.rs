@@ -10,7 +10,7 @@ use std::fmt::Debug;
 /// A value in words.
 pub fn words<T: Debug>(value: &T) -> String {
     let shown = Shown::of(value);
-    let words = shown.words("", Place::Alone);
+    let words = shown.words("", Nesting::Alone);
     if shown.has_fields() && !type_name::<T>().ends_with(&shown.name) {
         format!("{} {words}", spoken(&shown.name))
     } else {
@@ -29,7 +29,7 @@ pub fn fields<T: Debug + Default>(value: &T) -> Vec<(String, String)> {
     let fields = shown.parts.iter().zip(&usual.parts).map(|(field, usual)| {
         let name = spoken(&field.name);
         let said = field.parts.iter().filter(|_| field != usual);
-        let words = said.map(|value| value.words(&name, Place::Alone)).collect();
+        let words = said.map(|value| value.words(&name, Nesting::Alone)).collect();
         (name, words)
     });
     fields.collect()
@@ -45,7 +45,7 @@ struct Shown {
 
 /// Where something is said.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum Nesting {
     /// By itself.
     Alone,
     /// Between other things: what has several parts needs brackets.
@@ -109,21 +109,21 @@ impl Shown {
     }
 
     /// In words behind `before`, which is not said twice: many a field is called what its type is called.
-    fn words(&self, before: &str, place: Place) -> String {
+    fn words(&self, before: &str, place: Nesting) -> String {
         let mut name = self.name_in_words();
         if name == before && !self.parts.is_empty() {
             name.clear();
         }
         let before = if name.is_empty() { before } else { &name };
-        let within = if self.parts.len() == 1 { place } else { Place::Among };
+        let within = if self.parts.len() == 1 { place } else { Nesting::Among };
         let parts: Vec<String> = self.parts.iter().map(|part| part.words(before, within)).collect();
         let parts = match (self.opened_by, place, parts.join(", ")) {
             (Some('[' | '{'), _, parts) if parts.is_empty() => "nothing".to_owned(),
             (_, _, parts) if self.parts.len() < 2 => parts,
-            (_, Place::Alone, parts) => parts,
-            (Some('('), Place::Among, parts) => format!("({parts})"),
-            (_, Place::Among, parts) if self.has_fields() => format!("({parts})"),
-            (_, Place::Among, parts) => format!("[{parts}]"),
+            (_, Nesting::Alone, parts) => parts,
+            (Some('('), Nesting::Among, parts) => format!("({parts})"),
+            (_, Nesting::Among, parts) if self.has_fields() => format!("({parts})"),
+            (_, Nesting::Among, parts) => format!("[{parts}]"),
         };
         let said = [name, parts].into_iter().filter(|said| !said.is_empty());
         said.collect::<Vec<_>>().join(" ")

@@ -47,4 +47,4 @@ pub use status::{
     NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole, NodeStatus, Printed,
     RightSummary,
 };
-pub use status::{DisksTold, LinkState, NodeDisks, NodeWork, Status, StorageStatus, Verdict};
+pub use status::{DisksTold, LinkState, NodeDisks, NodeWork, Overall, Status, StorageStatus};

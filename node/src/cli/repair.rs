@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::CliResult;
 use super::terminal::asking::Asking;
 use super::terminal::output::{bytes, quoted, span};
-use super::terminal::progress::{POLL, Progress, Step};
+use super::terminal::progress::{HowFar, POLL, Progress};
 use crate::admin::{Client, ClientError};
 use crate::cluster::{LostObject, LostObjects, Worker, WorkerReport, WorkerState};
 use crate::folder::NodeFolder;
@@ -214,7 +214,7 @@ async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerRepo
         if now.runs >= runs && now.state != WorkerState::Working {
             return Ok(now);
         }
-        progress.show(&Step {
+        progress.show(&HowFar {
             done: now.steps_done,
             of: now.steps,
             what: now.worker.unit(),

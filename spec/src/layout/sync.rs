@@ -168,7 +168,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
 pub struct Synced(Announcement);
 
 /// What the answers say about one row.
-enum Found<V> {
+enum RowState<V> {
     Settled(Option<Accepted<V>>),
     Unsettled(Stamp),
 }
@@ -350,10 +350,10 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         let (mut copies, mut unsettled) = (Vec::new(), Vec::new());
         for key in keys(answers, bound.as_ref()) {
             match self.found(answers, &key) {
-                Found::Settled(Some(value)) => copies.push((key, value)),
-                Found::Settled(None) => {}
-                Found::Unsettled(_) if R::lacks(Flaw::SyncNeverSettles) => return self.pull(),
-                Found::Unsettled(above) => unsettled.push((key, above)),
+                RowState::Settled(Some(value)) => copies.push((key, value)),
+                RowState::Settled(None) => {}
+                RowState::Unsettled(_) if R::lacks(Flaw::SyncNeverSettles) => return self.pull(),
+                RowState::Unsettled(above) => unsettled.push((key, above)),
             }
         }
         self.phase = Phase::Copying(Page { unsettled, bound });
@@ -364,7 +364,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
     }
 
-    fn found(&self, answers: &BTreeMap<NodeId, Pulled<K, V>>, key: &K) -> Found<V> {
+    fn found(&self, answers: &BTreeMap<NodeId, Pulled<K, V>>, key: &K) -> RowState<V> {
         let cells: BTreeMap<NodeId, Cell<V>> = answers
             .iter()
             .map(|(node, pulled)| (*node, cell(pulled, key)))
@@ -382,15 +382,15 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         };
         let live = newest.as_ref().and_then(|held| held.content.live());
         if live.is_some_and(Value::keeps_stamp) && !R::lacks(Flaw::GateSettled) {
-            return Found::Settled(newest);
+            return RowState::Settled(newest);
         }
         let mut sets = self.sources.pulled.iter();
         let settled = sets.all(|set| agree::<V, R>(&in_set(set.nodes())));
         if settled || R::lacks(Flaw::SyncJoins) {
-            return Found::Settled(newest);
+            return RowState::Settled(newest);
         }
         let above = cells.values().map(|cell| cell.promised.max(cell.ballot())).max();
-        Found::Unsettled(above.unwrap_or(Stamp::ZERO))
+        RowState::Unsettled(above.unwrap_or(Stamp::ZERO))
     }
 
     fn next_row(&mut self) -> SyncStep<K, V> {

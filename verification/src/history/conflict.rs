@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::history::anomaly::{Finding, Kind};
 use crate::history::key::{Effect, Guard, KeyHistory, State, Step};
-use crate::history::linear::{self, Start, Verdict};
+use crate::history::linear::{self, Linearizability, Start};
 
 /// How many steps are looked at in all relaxed histories together; what is not relaxed by then is reported, too.
 const STEPS_CHECKED_MAX: usize = 500_000;
@@ -136,7 +136,7 @@ impl Window {
     }
 
     fn fails(&self, steps: &[Step]) -> bool {
-        matches!(linear::check_from(self.start, steps), Verdict::Violated { .. })
+        matches!(linear::check_from(self.start, steps), Linearizability::Violated { .. })
     }
 }
 

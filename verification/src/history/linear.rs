@@ -28,7 +28,7 @@ const SWEEP_MIN: usize = 16;
 
 /// The answer for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Linearizability {
     /// There is an order of effects that explains every answer.
     Linearizable,
     /// There is none, and this step (an index) is the first that makes it so.
@@ -50,12 +50,12 @@ pub enum Start {
 }
 
 /// Checks all steps of one key.
-pub fn check(steps: &[Step]) -> Verdict {
+pub fn check(steps: &[Step]) -> Linearizability {
     check_from(Start::Absent, steps)
 }
 
 /// Checks steps of one key.
-pub fn check_from(start: Start, steps: &[Step]) -> Verdict {
+pub fn check_from(start: Start, steps: &[Step]) -> Linearizability {
     let mut search = Search::new(start, steps);
     for (time, event, step) in events(steps) {
         search.now = time;
@@ -63,12 +63,12 @@ pub fn check_from(start: Start, steps: &[Step]) -> Verdict {
             Event::Call => search.on_call(step),
             Event::End => match search.on_end(step) {
                 Reach::Some => {}
-                Reach::None => return Verdict::Violated { step },
-                Reach::TooMany => return Verdict::Undecided,
+                Reach::None => return Linearizability::Violated { step },
+                Reach::TooMany => return Linearizability::Undecided,
             },
         }
     }
-    Verdict::Linearizable
+    Linearizability::Linearizable
 }
 
 /// In this order at equal times, for what touches in time overlaps.

@@ -160,7 +160,7 @@ pub struct Entry {
 
 /// Everything the checkers have to say about one history.
 #[derive(Debug, Default)]
-pub struct Verdict {
+pub struct Judgement {
     /// How many operations were looked at.
     pub operations: usize,
     /// How many keys they touch.
@@ -171,7 +171,7 @@ pub struct Verdict {
     pub undecided: Vec<String>,
 }
 
-impl Verdict {
+impl Judgement {
     /// Whether the history was decided and found good.
     pub fn is_good(&self) -> bool {
         self.findings.is_empty() && self.undecided.is_empty()
@@ -179,12 +179,12 @@ impl Verdict {
 }
 
 /// Checks a whole history.
-pub fn check(history: &[Operation]) -> Verdict {
+pub fn check(history: &[Operation]) -> Judgement {
     let keys = key::split(history);
-    let mut verdict = Verdict {
+    let mut verdict = Judgement {
         operations: history.len(),
         keys: keys.len(),
-        ..Verdict::default()
+        ..Judgement::default()
     };
     verdict.findings = anomaly::pages(history);
     for (name, key) in &keys {
@@ -210,8 +210,8 @@ fn check_key(name: &str, key: &key::KeyHistory, history: &[Operation]) -> KeyVer
         return KeyVerdict::Bad(named);
     }
     match linear::check(&key.steps) {
-        linear::Verdict::Linearizable => KeyVerdict::Good,
-        linear::Verdict::Undecided => KeyVerdict::Undecided,
-        linear::Verdict::Violated { step } => KeyVerdict::Bad(vec![conflict::explain(name, key, step)]),
+        linear::Linearizability::Linearizable => KeyVerdict::Good,
+        linear::Linearizability::Undecided => KeyVerdict::Undecided,
+        linear::Linearizability::Violated { step } => KeyVerdict::Bad(vec![conflict::explain(name, key, step)]),
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use crate::history::anomaly::Finding;
-use crate::history::{Action, Condition, Operation, Outcome, Verdict};
+use crate::history::{Action, Condition, Judgement, Operation, Outcome};
 
 /// How many findings are written out; the rest is counted.
 const FINDINGS_SHOWN_MAX: usize = 20;
@@ -15,14 +15,14 @@ const TAG_SHOWN_LEN: usize = 12;
 /// A verdict together with the history it is about.
 pub struct Report<'a> {
     /// What the checkers found.
-    pub verdict: &'a Verdict,
+    pub verdict: &'a Judgement,
     /// What they looked at.
     pub history: &'a [Operation],
 }
 
 impl Display for Report<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Verdict {
+        let Judgement {
             operations,
             keys,
             findings,

@@ -7,7 +7,7 @@ use crate::admin::{Cause, HealthReport, RedundancyState};
 use crate::cluster::Evidence;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Why {
+struct ReasonLabel {
     reason: String,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn tell(gauges: &mut Gauges<'_>, health: &HealthReport) {
     let why = |cause: &Cause| {
         let reason = serde_json::to_value(cause.reason).ok();
         let reason = reason.as_ref().and_then(|reason| reason.as_str()).unwrap_or_default();
-        Why {
+        ReasonLabel {
             reason: reason.to_owned(),
         }
     };

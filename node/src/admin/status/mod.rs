@@ -52,7 +52,7 @@ pub struct Status {
     pub storage: StorageStatus,
     /// All of that in a word.
     #[serde(default)]
-    pub verdict: Verdict,
+    pub verdict: Overall,
     /// What this node has otherwise than all others, if that keeps them apart.
     #[serde(default)]
     pub odd: Option<Odd>,
@@ -85,7 +85,7 @@ pub struct Status {
 /// Everything in a word.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
+pub enum Overall {
     /// Nothing is known to be wrong.
     #[default]
     Well,
@@ -95,11 +95,11 @@ pub enum Verdict {
     NotServing,
 }
 
-impl Verdict {
+impl Overall {
     /// By everything else.
     pub fn of(status: &Status) -> Self {
         if status.health.state == HealthState::Unwell {
-            return Verdict::NotServing;
+            return Overall::NotServing;
         }
         let is_missed = |node: &NodeStatus| {
             let is_up = matches!(node.state, LinkState::ThisNode | LinkState::Connected);
@@ -121,7 +121,7 @@ impl Verdict {
                 .any(|folder| folder.how != FolderState::InUse)
             || status.disks.iter().flat_map(|node| &node.disks).any(is_ailing)
             || !status.warnings.is_empty();
-        if ails { Verdict::Ailing } else { Verdict::Well }
+        if ails { Overall::Ailing } else { Overall::Well }
     }
 }
 

@@ -22,7 +22,7 @@ use super::transition::{Stuck, Transition, transition};
 use super::uploads::{self, UploadsStatus};
 use super::warnings::Mounted;
 use super::warnings::doubled;
-use super::{HealthState, HealthStatus, LayoutStatus, NodeDisks, NodeStatus, Status, StorageStatus, Verdict};
+use super::{HealthState, HealthStatus, LayoutStatus, NodeDisks, NodeStatus, Overall, Status, StorageStatus};
 use crate::cluster::{Coordinator, DiskSeen, Evidence, Known, Reason, SINCE_ANNOTATIONS, Standing, Told};
 use crate::env::Env;
 use crate::events::WebhookStatus;
@@ -269,10 +269,10 @@ impl Observer {
                 .collect(),
             lost,
             console: seen.console.clone(),
-            verdict: Verdict::default(),
+            verdict: Overall::default(),
         };
         Status {
-            verdict: Verdict::of(&status),
+            verdict: Overall::of(&status),
             ..status
         }
     }

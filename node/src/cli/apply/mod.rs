@@ -20,7 +20,7 @@ use super::terminal::output::{Exit, quoted, say};
 use crate::admin::layout::{self, Applied, Preview, StagedReport};
 use crate::admin::{Client, ClientError, KeySecret};
 use file::Wanted;
-use plan::{Present, Step, plan};
+use plan::{Edit, Present, plan};
 
 const SECRET_MODE: u32 = 0o600;
 
@@ -70,7 +70,7 @@ impl Apply {
                 tell(&asking, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
-            let stages = steps.iter().any(|step| matches!(step, Step::Stage(_)));
+            let stages = steps.iter().any(|step| matches!(step, Edit::Stage(_)));
             if stages && present.layout.staged != StagedReport::default() {
                 return Err(
                     "changes of the layout are staged on this node already: `trellis layout preview` shows them; \
@@ -116,11 +116,11 @@ struct Work<'w> {
 }
 
 impl Work<'_> {
-    async fn carry_out(&mut self, step: &Step) -> CliResult {
+    async fn carry_out(&mut self, step: &Edit) -> CliResult {
         let coded = |part: &str| utf8_percent_encode(part, NON_ALPHANUMERIC).to_string();
         let node = &mut *self.node;
         match step {
-            Step::CreateKey(new) => {
+            Edit::CreateKey(new) => {
                 // One that cannot be written would make a key that nobody can use.
                 append(self.secrets, "").map_err(unwritten(self.secrets))?;
                 let key: KeySecret = node.post("/v1/keys", new).await?;
@@ -131,22 +131,22 @@ impl Work<'_> {
                 append(self.secrets, &profile).map_err(unwritten(self.secrets))?;
                 self.new_keys.push(key.name);
             }
-            Step::ChangeKey(id, rights) => {
+            Edit::ChangeKey(id, rights) => {
                 let _: Value = node.post(&format!("/v1/keys/{}/rights", coded(id)), rights).await?;
             }
-            Step::CreateBucket(new) => {
+            Edit::CreateBucket(new) => {
                 let _: Value = node.post("/v1/buckets", new).await?;
             }
-            Step::ChangeRight(bucket, right) => {
+            Edit::ChangeRight(bucket, right) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/rights"), right).await?;
             }
-            Step::SetQuota(bucket, quota) => {
+            Edit::SetQuota(bucket, quota) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/quota"), quota).await?;
             }
-            Step::AddAlias(bucket, alias) => {
+            Edit::AddAlias(bucket, alias) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/aliases"), alias).await?;
             }
-            Step::Stage(change) => {
+            Edit::Stage(change) => {
                 let staged: Result<StagedReport, ClientError> = node.post("/v1/layout/staged", change).await;
                 if let Err(error) = staged {
                     return Err(revert(node, error).await.into());
@@ -196,7 +196,7 @@ fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("the secret cannot be written to {}: {error}", path.display())
 }
 
-fn tell(asking: &Asking, steps: &[Step], more: Value) -> CliResult {
+fn tell(asking: &Asking, steps: &[Edit], more: Value) -> CliResult {
     let changes: Vec<String> = steps.iter().map(ToString::to_string).collect();
     if asking.is_json() {
         let mut all = more;

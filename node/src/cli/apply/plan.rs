@@ -21,7 +21,7 @@ pub(super) struct Present {
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum Edit {
     CreateKey(NewKeyName),
     ChangeKey(String, NewKeyRights),
     CreateBucket(NewBucket),
@@ -53,7 +53,7 @@ pub(super) enum NoPlan {
 }
 
 /// Compares what is with what is wanted.
-pub(super) fn plan(wanted: &Wanted, present: &Present) -> Result<Vec<Step>, NoPlan> {
+pub(super) fn plan(wanted: &Wanted, present: &Present) -> Result<Vec<Edit>, NoPlan> {
     let mut steps = Vec::new();
     no_doubles("key", wanted.key.iter().map(|key| &key.name))?;
     no_doubles("bucket", wanted.bucket.iter().map(|bucket| &bucket.name))?;
@@ -69,7 +69,7 @@ pub(super) fn plan(wanted: &Wanted, present: &Present) -> Result<Vec<Step>, NoPl
     let redundancy = wanted.layout.zone_redundancy;
     let redundancy = redundancy.filter(|redundancy| *redundancy != layout.zone_redundancy);
     if factor.is_some() || redundancy.is_some() {
-        steps.push(Step::Stage(Change::Config {
+        steps.push(Edit::Stage(Change::Config {
             replication_factor: factor,
             zone_redundancy: redundancy,
             away: None,
@@ -88,7 +88,7 @@ fn no_doubles<'n>(what: &str, names: impl Iterator<Item = &'n String>) -> Result
     double.map_or(Ok(()), |pair| Err(NoPlan::Twice(format!("{what} {}", pair[0]))))
 }
 
-fn key_step(wanted: &WantedKey, keys: &[KeySummary]) -> Result<Option<Step>, NoPlan> {
+fn key_step(wanted: &WantedKey, keys: &[KeySummary]) -> Result<Option<Edit>, NoPlan> {
     let is_odd = |c: char| c.is_control() || c == '[' || c == ']';
     if wanted.name.trim().is_empty() || wanted.name.chars().any(is_odd) {
         return Err(NoPlan::KeyName);
@@ -96,7 +96,7 @@ fn key_step(wanted: &WantedKey, keys: &[KeySummary]) -> Result<Option<Step>, NoP
     let named: Vec<&KeySummary> = keys.iter().filter(|key| key.name == wanted.name).collect();
     let key = match named.as_slice() {
         [] => {
-            return Ok(Some(Step::CreateKey(NewKeyName {
+            return Ok(Some(Edit::CreateKey(NewKeyName {
                 name: wanted.name.clone(),
                 creates_buckets: wanted.create_buckets.unwrap_or(true),
                 operator: wanted.operator.unwrap_or(false),
@@ -110,7 +110,7 @@ fn key_step(wanted: &WantedKey, keys: &[KeySummary]) -> Result<Option<Step>, NoP
         operator: wanted.operator.filter(|wanted| *wanted != key.operator),
     };
     let changes = rights.creates_buckets.is_some() || rights.operator.is_some();
-    Ok(changes.then(|| Step::ChangeKey(key.id.clone(), rights)))
+    Ok(changes.then(|| Edit::ChangeKey(key.id.clone(), rights)))
 }
 
 /// A key that a bucket names: the id of one that is there, or the name of one that will be.
@@ -130,7 +130,7 @@ fn key_of(named: &str, bucket: &str, wanted: &Wanted, keys: &[KeySummary]) -> Re
     }
 }
 
-fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps: &mut Vec<Step>) -> Result<(), NoPlan> {
+fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps: &mut Vec<Edit>) -> Result<(), NoPlan> {
     let name = &bucket.name;
     let key = |named: &String| key_of(named, name, wanted, &present.keys);
     let all = |named: &Option<Vec<String>>| named.iter().flatten().map(key).collect::<Result<Vec<String>, NoPlan>>();
@@ -138,7 +138,7 @@ fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps:
     let now = present.buckets.iter().find(|found| found.name == *name);
     let mut change = |key: &str, change| {
         let key = key.to_owned();
-        steps.push(Step::ChangeRight(name.clone(), NewRight { key, change }));
+        steps.push(Edit::ChangeRight(name.clone(), NewRight { key, change }));
     };
     let mut rights = now.map(|now| now.rights.clone()).unwrap_or_default();
     match now {
@@ -187,16 +187,16 @@ fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps:
             bytes: quota.bytes,
         };
         if quota != now.map(|now| now.quota).unwrap_or_default() {
-            steps.push(Step::SetQuota(name.clone(), quota));
+            steps.push(Edit::SetQuota(name.clone(), quota));
         }
     }
     let has = |alias: &&String| now.is_some_and(|now| now.aliases.contains(alias));
     for alias in bucket.aliases.iter().filter(|alias| !has(alias)) {
         let alias = alias.clone();
-        steps.push(Step::AddAlias(name.clone(), NewAlias { alias }));
+        steps.push(Edit::AddAlias(name.clone(), NewAlias { alias }));
     }
     if now.is_none() {
-        let create = Step::CreateBucket(NewBucket {
+        let create = Edit::CreateBucket(NewBucket {
             name: name.clone(),
             owner,
         });
@@ -206,7 +206,7 @@ fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps:
     Ok(())
 }
 
-fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Step>, NoPlan> {
+fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Edit>, NoPlan> {
     let name = &wanted.name;
     let node = match called(&layout.nodes, name).as_slice() {
         [] => return Err(NoPlan::NoNode(name.clone())),
@@ -223,7 +223,7 @@ fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Step>,
         if wanted.zone.is_none() || role.is_none() {
             return Err(NoPlan::Incomplete(name.clone()));
         }
-        return Ok(Some(Step::Stage(Change::Assign {
+        return Ok(Some(Edit::Stage(Change::Assign {
             node: node.id.clone(),
             zone: wanted.zone.clone(),
             role,
@@ -242,7 +242,7 @@ fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Step>,
     );
     let changes = zone.is_some() || role.is_some() || tags.is_some();
     Ok(changes.then(|| {
-        Step::Stage(Change::Assign {
+        Edit::Stage(Change::Assign {
             node: node.id.clone(),
             zone,
             role,
@@ -251,23 +251,23 @@ fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Step>,
     }))
 }
 
-impl Step {
+impl Edit {
     fn bucket(&self) -> Option<&String> {
         match self {
-            Step::ChangeRight(bucket, _) | Step::SetQuota(bucket, _) | Step::AddAlias(bucket, _) => Some(bucket),
-            Step::CreateBucket(new) => Some(&new.name),
-            Step::CreateKey(_) | Step::ChangeKey(..) | Step::Stage(_) => None,
+            Edit::ChangeRight(bucket, _) | Edit::SetQuota(bucket, _) | Edit::AddAlias(bucket, _) => Some(bucket),
+            Edit::CreateBucket(new) => Some(&new.name),
+            Edit::CreateKey(_) | Edit::ChangeKey(..) | Edit::Stage(_) => None,
         }
     }
 }
 
 /// What it does, with a sign for what is new, changed, or taken away.
-impl fmt::Display for Step {
+impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let yes = |so: bool| if so { "yes" } else { "no" };
         match self {
-            Step::CreateKey(new) => write!(f, "+ key {}", new.name),
-            Step::ChangeKey(id, rights) => {
+            Edit::CreateKey(new) => write!(f, "+ key {}", new.name),
+            Edit::ChangeKey(id, rights) => {
                 write!(f, "~ key {id}")?;
                 if let Some(creates) = rights.creates_buckets {
                     write!(f, ", creates buckets: {}", yes(creates))?;
@@ -276,8 +276,8 @@ impl fmt::Display for Step {
                     .operator
                     .map_or(Ok(()), |operator| write!(f, ", operator: {}", yes(operator)))
             }
-            Step::CreateBucket(new) => write!(f, "+ bucket {}, owned by {}", new.name, new.owner),
-            Step::ChangeRight(bucket, NewRight { key, change }) => {
+            Edit::CreateBucket(new) => write!(f, "+ bucket {}, owned by {}", new.name, new.owner),
+            Edit::ChangeRight(bucket, NewRight { key, change }) => {
                 let who = if key == EVERYONE { "everybody" } else { key };
                 match change {
                     RightChange::AllowRead => write!(f, "+ bucket {bucket}: {who} reads"),
@@ -287,9 +287,9 @@ impl fmt::Display for Step {
                     RightChange::DenyAll => write!(f, "- bucket {bucket}: {who} has no right to it"),
                 }
             }
-            Step::SetQuota(bucket, quota) => write!(f, "~ bucket {bucket}: it may hold {}", shown(quota)),
-            Step::AddAlias(bucket, new) => write!(f, "+ bucket {bucket}: it is also {}", new.alias),
-            Step::Stage(Change::Assign { node, zone, role, tags }) => {
+            Edit::SetQuota(bucket, quota) => write!(f, "~ bucket {bucket}: it may hold {}", shown(quota)),
+            Edit::AddAlias(bucket, new) => write!(f, "+ bucket {bucket}: it is also {}", new.alias),
+            Edit::Stage(Change::Assign { node, zone, role, tags }) => {
                 write!(f, "~ node {node:.16}")?;
                 zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;
                 match role {
@@ -301,7 +301,7 @@ impl fmt::Display for Step {
                 }
                 tags.iter().try_for_each(|tags| write!(f, ", tags {}", tags.join(" ")))
             }
-            Step::Stage(Change::Config {
+            Edit::Stage(Change::Config {
                 replication_factor,
                 zone_redundancy,
                 ..
@@ -313,8 +313,8 @@ impl fmt::Display for Step {
                     .iter()
                     .try_for_each(|zones| write!(f, ", zone redundancy {zones}"))
             }
-            Step::Stage(Change::Remove { node }) => write!(f, "- node {node:.16}"),
-            Step::Stage(Change::Replace { old, new }) => write!(f, "~ node {new:.16} in place of {old:.16}"),
+            Edit::Stage(Change::Remove { node }) => write!(f, "- node {node:.16}"),
+            Edit::Stage(Change::Replace { old, new }) => write!(f, "~ node {new:.16} in place of {old:.16}"),
         }
     }
 }

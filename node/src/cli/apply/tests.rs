@@ -4,7 +4,7 @@ use trellis_s3api::bucket::Rate;
 use trellis_s3api::settings::quota::Quota;
 
 use super::file::Wanted;
-use super::plan::{NoPlan, Present, Step, plan};
+use super::plan::{Edit, NoPlan, Present, plan};
 use crate::admin::layout::{Change, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport};
 use crate::admin::{BucketSummary, RightSummary};
 use crate::config::Redundancy;
@@ -92,9 +92,9 @@ fn id(present: &Present, named: &str) -> String {
 }
 
 /// Does what the admin API does.
-fn carry_out(present: &mut Present, step: Step) {
+fn carry_out(present: &mut Present, step: Edit) {
     match step {
-        Step::CreateKey(new) => present.keys.push(KeySummary {
+        Edit::CreateKey(new) => present.keys.push(KeySummary {
             id: format!("TK{}", present.keys.len()),
             name: new.name,
             created_ms: 0,
@@ -103,12 +103,12 @@ fn carry_out(present: &mut Present, step: Step) {
             ends_ms: None,
             rate: Rate::default(),
         }),
-        Step::ChangeKey(id, rights) => {
+        Edit::ChangeKey(id, rights) => {
             let key = present.keys.iter_mut().find(|key| key.id == id).unwrap();
             key.creates_buckets = rights.creates_buckets.unwrap_or(key.creates_buckets);
             key.operator = rights.operator.unwrap_or(key.operator);
         }
-        Step::CreateBucket(new) => present.buckets.push(BucketSummary {
+        Edit::CreateBucket(new) => present.buckets.push(BucketSummary {
             owner: id(present, &new.owner),
             name: new.name,
             created_ms: 0,
@@ -120,7 +120,7 @@ fn carry_out(present: &mut Present, step: Step) {
             aliases: Vec::new(),
             rights: Vec::new(),
         }),
-        Step::ChangeRight(name, right) => {
+        Edit::ChangeRight(name, right) => {
             let key = id(present, &right.key);
             let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             if key == "*" {
@@ -141,24 +141,24 @@ fn carry_out(present: &mut Present, step: Step) {
             };
             bucket.rights.push(right_of(key, writes));
         }
-        Step::SetQuota(name, quota) => {
+        Edit::SetQuota(name, quota) => {
             let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             bucket.quota = quota;
         }
-        Step::AddAlias(name, new) => {
+        Edit::AddAlias(name, new) => {
             let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             bucket.aliases.push(new.alias);
         }
-        Step::Stage(Change::Config { replication_factor, .. }) => {
+        Edit::Stage(Change::Config { replication_factor, .. }) => {
             present.layout.replication_factor = replication_factor.unwrap();
         }
-        Step::Stage(Change::Assign { node, zone, role, .. }) => {
+        Edit::Stage(Change::Assign { node, zone, role, .. }) => {
             let mut roles = present.layout.roles.iter_mut();
             let now = roles.find(|now| now.id == node).unwrap();
             now.zone = zone.unwrap_or(now.zone.clone());
             now.role = role.unwrap_or(now.role);
         }
-        Step::Stage(other) => panic!("{other:?} is never planned"),
+        Edit::Stage(other) => panic!("{other:?} is never planned"),
     }
 }
 

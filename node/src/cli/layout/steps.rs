@@ -11,7 +11,7 @@ use crate::cli::CliResult;
 use crate::cli::names::id_of;
 use crate::cli::repair::pause;
 use crate::cli::terminal::asking::Asking;
-use crate::cli::terminal::progress::{POLL, Progress, Step};
+use crate::cli::terminal::progress::{HowFar, POLL, Progress};
 use crate::config::Redundancy;
 use crate::size::parse_bytes;
 
@@ -288,7 +288,7 @@ async fn until_moved(node: &mut Client, version: u64) -> Result<Vec<RoleReport>,
             return Ok(away);
         }
         let works = || layout.moving.iter().filter_map(|moving| moving.work.as_ref());
-        progress.show(&Step {
+        progress.show(&HowFar {
             done: layout.shares_synced as u64,
             of: layout.shares as u64,
             what: "shares",

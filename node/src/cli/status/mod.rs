@@ -16,8 +16,8 @@ use super::terminal::asking::Asking;
 use super::terminal::output::{Exit, bytes, counted, quoted, short, span, table};
 use crate::admin::layout::Transition;
 use crate::admin::{
-    self, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, StorageStatus,
-    Verdict, elsewhere,
+    self, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, Overall,
+    StorageStatus, elsewhere,
 };
 use crate::storage::{FolderState, Taking};
 
@@ -54,11 +54,11 @@ impl Status {
         asking.ask(async |mut node| {
             let status: admin::Status = node.get("/v1/status").await?;
             asking.print(&status, |status| for_people(status, &asking.options()))?;
-            match Verdict::of(&status) {
+            match Overall::of(&status) {
                 _ if asking.is_json() => Ok(()),
-                Verdict::Well => Ok(()),
-                Verdict::Ailing => Err(Exit(AILING).into()),
-                Verdict::NotServing => Err(Exit(NOT_SERVING).into()),
+                Overall::Well => Ok(()),
+                Overall::Ailing => Err(Exit(AILING).into()),
+                Overall::NotServing => Err(Exit(NOT_SERVING).into()),
             }
         })
     }

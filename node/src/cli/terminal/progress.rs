@@ -28,7 +28,7 @@ enum Sink {
 
 /// How far something is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Step<'a> {
+pub(crate) struct HowFar<'a> {
     pub(crate) done: u64,
     /// 0 if that is not known.
     pub(crate) of: u64,
@@ -53,7 +53,7 @@ impl Progress {
     }
 
     /// Nobody may look any more.
-    pub(crate) fn show(&mut self, step: &Step<'_>) {
+    pub(crate) fn show(&mut self, step: &HowFar<'_>) {
         let line = line(step);
         let mut out = io::stderr().lock();
         let width = line.chars().count();
@@ -75,8 +75,8 @@ impl Drop for Progress {
     }
 }
 
-fn line(step: &Step<'_>) -> String {
-    let Step {
+fn line(step: &HowFar<'_>) -> String {
+    let HowFar {
         done,
         of,
         what,
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_line_says_how_far_how_fast_and_how_long() {
-        let step = Step {
+        let step = HowFar {
             done: 3,
             of: 12,
             what: "partitions",
@@ -120,13 +120,13 @@ mod tests {
         };
         let expected = "[######..................] 3 of 12 partitions, 2.0 KiB, 1.0 KiB/s, about 1 min 1 s to go";
         assert_eq!(line(&step), expected);
-        let unknown = Step {
+        let unknown = HowFar {
             done: 7,
             what: "blocks",
-            ..Step::default()
+            ..HowFar::default()
         };
         assert_eq!(line(&unknown), "7 blocks");
-        let over = Step { done: 9, of: 8, ..step };
+        let over = HowFar { done: 9, of: 8, ..step };
         assert!(
             line(&over).starts_with("[########################] 9 of 8"),
             "what was counted may have changed"

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::asking::{Asking, seconds};
 use super::output::{Exit, note, print, span};
-use super::progress::{POLL, Progress, Step};
+use super::progress::{HowFar, POLL, Progress};
 use crate::admin::layout::Transition;
 use crate::admin::status::copies::CopiesState;
 use crate::admin::{Client, ClientError, Status};
@@ -117,9 +117,9 @@ fn is_full(status: &Status) -> bool {
     status.copies.state == CopiesState::Full && status.layout.transition == Transition::Done
 }
 
-fn step(status: &Status) -> Step<'static> {
+fn step(status: &Status) -> HowFar<'static> {
     let copies = &status.copies;
-    Step {
+    HowFar {
         done: copies.partitions_whole,
         of: copies.partitions,
         what: "partitions",

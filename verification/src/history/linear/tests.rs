@@ -76,8 +76,14 @@ fn grown() -> impl Strategy<Value = Vec<Step>> {
 fn agree(steps: &[Step]) -> Result<(), TestCaseError> {
     let expected = brute::is_linearizable(steps);
     let found = check(steps);
-    prop_assert_ne!(found, Verdict::Undecided);
-    prop_assert_eq!(found == Verdict::Linearizable, expected, "{:?} of {:#?}", found, steps);
+    prop_assert_ne!(found, Linearizability::Undecided);
+    prop_assert_eq!(
+        found == Linearizability::Linearizable,
+        expected,
+        "{:?} of {:#?}",
+        found,
+        steps
+    );
     Ok(())
 }
 
@@ -132,5 +138,5 @@ fn a_long_run_of_unknown_outcomes_stays_cheap() {
             effect: Effect::Observed(State::Value(seen)),
         });
     }
-    assert_eq!(check(&steps), Verdict::Linearizable);
+    assert_eq!(check(&steps), Linearizability::Linearizable);
 }

@@ -8,7 +8,7 @@ use trellis_spec::register::WriteMode;
 use super::wholeness;
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::{self, Found};
+use crate::simulation::clients::fleeting::{self, Named};
 use crate::simulation::clients::session::{Manners, Session, Size, Spot};
 use crate::simulation::design::shape::Clocks;
 use crate::simulation::faults::relayout;
@@ -235,8 +235,8 @@ impl Inspector<'_> {
         let mut last = None;
         for _ in 0..TRIES_MAX {
             match self.session.find_bucket(at, name).await {
-                Some(Found::Nothing) => return,
-                Some(Found::Bucket(bucket)) => last = Some(self.session.sweep(at, &bucket).await),
+                Some(Named::Nothing) => return,
+                Some(Named::Bucket(bucket)) => last = Some(self.session.sweep(at, &bucket).await),
                 None => {}
             }
             if last == Some(Outcome::Done) {

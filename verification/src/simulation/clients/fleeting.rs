@@ -30,7 +30,7 @@ impl Session {
             return self.list_buckets(at).await;
         }
         match self.find_bucket(at, name).await {
-            Some(Found::Bucket(bucket)) => {
+            Some(Named::Bucket(bucket)) => {
                 let key = format!("fleeting/{}", dice.below(KEYS));
                 let spot = Spot { bucket, key };
                 match dice.below(100) {
@@ -55,20 +55,20 @@ impl Session {
                     _ => drop(self.sweep(at, &spot.bucket).await),
                 }
             }
-            Some(Found::Nothing) => drop(self.create_bucket(at, name).await),
+            Some(Named::Nothing) => drop(self.create_bucket(at, name).await),
             None => {}
         }
     }
 
     /// The bucket of a name, as the node knows it, perhaps no longer.
-    pub(crate) async fn find_bucket(&self, at: usize, name: &str) -> Option<Found> {
+    pub(crate) async fn find_bucket(&self, at: usize, name: &str) -> Option<Named> {
         let name = bucket_name(name);
         match self.ask(at, |store| async move { store.bucket(&name).await }).await {
             Told::Answer(Ok(bucket)) => {
                 self.world.journal.met(&bucket);
-                Some(Found::Bucket(bucket))
+                Some(Named::Bucket(bucket))
             }
-            Told::Answer(Err(StoreError::NoSuchBucket)) => Some(Found::Nothing),
+            Told::Answer(Err(StoreError::NoSuchBucket)) => Some(Named::Nothing),
             Told::Answer(Err(_)) | Told::NotSent | Told::Crashed | Told::HungUp => None,
         }
     }
@@ -210,7 +210,7 @@ impl Session {
 }
 
 /// What a name stands for.
-pub(crate) enum Found {
+pub(crate) enum Named {
     Bucket(BucketInfo),
     Nothing,
 }

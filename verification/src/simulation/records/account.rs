@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::journal::{Complaint, Harm};
 use crate::history::report::{Course, Shown};
-use crate::history::{Operation, Verdict};
+use crate::history::{Judgement, Operation};
 
 /// Anomalies that are told in full; where one is, there are others.
 const ANOMALIES_SHOWN_MAX: usize = 3;
@@ -34,7 +34,7 @@ impl Account<'_> {
     }
 
     /// What the checkers found.
-    pub(crate) fn anomalies(&self, verdict: &Verdict) -> Vec<String> {
+    pub(crate) fn anomalies(&self, verdict: &Judgement) -> Vec<String> {
         let tell = |finding| {
             let history = self.history;
             let shown = Shown { finding, history };

@@ -20,23 +20,23 @@ const CUT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Has a step a counterpart among processes?
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum Counterpart {
     Taken,
-    HasNone,
+    Missing,
 }
 
 impl Play<'_> {
     /// Takes the steps that can be taken, and says how many.
     pub(super) async fn take_steps(&mut self) -> Result<usize, SceneError> {
         for (taken, beat) in self.plot.beats.iter().enumerate() {
-            if self.take(&beat.cue).await? == Step::HasNone {
+            if self.take(&beat.cue).await? == Counterpart::Missing {
                 return Ok(taken);
             }
         }
         Ok(self.plot.beats.len())
     }
 
-    async fn take(&mut self, cue: &Cue) -> Result<Step, SceneError> {
+    async fn take(&mut self, cue: &Cue) -> Result<Counterpart, SceneError> {
         match cue {
             Cue::Message { op, node, heard, .. } => {
                 self.start(*op);
@@ -63,12 +63,12 @@ impl Play<'_> {
             Cue::Crash { node } => self.crash((*node).into()).await?,
             // Nodes see to it that what they answer is durable.
             Cue::Other(Action::Flush { .. }) => {}
-            Cue::Late { op: None, .. } | Cue::Other(_) => return Ok(Step::HasNone),
+            Cue::Late { op: None, .. } | Cue::Other(_) => return Ok(Counterpart::Missing),
         }
-        Ok(Step::Taken)
+        Ok(Counterpart::Taken)
     }
 
-    async fn take_with_block(&mut self, cue: blocks::Cue) -> Result<Step, SceneError> {
+    async fn take_with_block(&mut self, cue: blocks::Cue) -> Result<Counterpart, SceneError> {
         match cue {
             // A version may be dead once nothing can name it any more.
             blocks::Cue::Inquire(_) => tokio::time::sleep(VALID.saturating_sub(self.asked.elapsed())).await,
@@ -77,9 +77,9 @@ impl Play<'_> {
             blocks::Cue::Fetch { node } => self.connect(node.into(), OPEN_FOR).await,
             blocks::Cue::Cut { op, node } => self.cut(op, node.into()).await?,
             // Nodes hold the lock of a block from looking to deleting.
-            blocks::Cue::Notice => return Ok(Step::HasNone),
+            blocks::Cue::Notice => return Ok(Counterpart::Missing),
         }
-        Ok(Step::Taken)
+        Ok(Counterpart::Taken)
     }
 
     async fn open(&self, op: OpIndex, node: u8, there: Flow, back: Flow) {
@@ -139,7 +139,7 @@ impl Play<'_> {
     }
 
     /// A node hears of the next layout, which is elected or forced first if it was not.
-    async fn learn(&mut self, node: usize) -> Step {
+    async fn learn(&mut self, node: usize) -> Counterpart {
         if let Some(next) = self.plot.layouts.get(self.elected) {
             let force = self.plot.force.as_ref();
             let force = force.filter(|force| usize::from(force.layout) == self.elected + 1);
@@ -170,14 +170,14 @@ impl Play<'_> {
             }
             self.set_among(there.iter().copied(), Flow::Stalled);
             if placed.is_none() {
-                return Step::HasNone;
+                return Counterpart::Missing;
             }
             self.elected += 1;
             self.informed = there.into_iter().collect();
         }
         self.tell(node).await;
         self.informed.insert(node);
-        Step::Taken
+        Counterpart::Taken
     }
 
     /// For a moment a node is connected with those who have heard of the newest layout.

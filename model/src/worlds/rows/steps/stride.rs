@@ -58,7 +58,7 @@ impl Stride {
 
 /// What was found from one state.
 #[derive(Default)]
-struct Found {
+struct Reachable {
     /// What matters.
     strides: Vec<Stride>,
     /// Answers that change nothing where they are given, each the last step.
@@ -72,7 +72,7 @@ impl World {
             steps: Vec::new(),
             end: Arc::new(state.clone()),
         };
-        let mut found = Found::default();
+        let mut found = Reachable::default();
         self.explore(&here, None, &mut found);
         for column in 0..state.columns.len() as u8 {
             for heard in self.news(&here, column) {
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// What matters after these steps; where a node has just heard of a layout, only what depends on that.
-    fn explore(&self, from: &Stride, news: Option<u8>, found: &mut Found) {
+    fn explore(&self, from: &Stride, news: Option<u8>, found: &mut Reachable) {
         let mut actions = Vec::new();
         self.possible(&from.end, &mut actions);
         for action in actions {
@@ -156,7 +156,7 @@ impl World {
     }
 
     /// A replica answers: that matters in itself, or may come before what does.
-    fn sort_answer(&self, from: &Stride, news: Option<u8>, (op, column): (u8, u8), found: &mut Found) {
+    fn sort_answer(&self, from: &Stride, news: Option<u8>, (op, column): (u8, u8), found: &mut Reachable) {
         let Some(served) = from.then(self, Action::Serve { op, column }) else {
             return;
         };
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// A coordinator hears answers until it moves.
-    fn listen(&self, from: &Stride, news: Option<u8>, op: u8, met: &mut HashSet<u64>, found: &mut Found) {
+    fn listen(&self, from: &Stride, news: Option<u8>, op: u8, met: &mut HashSet<u64>, found: &mut Reachable) {
         let own = news.is_none_or(|news| self.home(op.into()) == Some(news.into()));
         let mut actions = Vec::new();
         self.possible_for(&from.end, op.into(), &mut actions);
