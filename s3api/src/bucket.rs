@@ -226,7 +226,7 @@ pub struct Rate {
 
 impl Rate {
     /// Is nothing said, so that the server's own limits count?
-    pub fn is_unsaid(&self) -> bool {
+    pub fn is_unset(&self) -> bool {
         *self == Rate::default()
     }
 

@@ -274,7 +274,7 @@ proptest! {
     }
 
     #[test]
-    fn a_page_is_the_same_whoever_answers_first(a in scanned(), b in scanned()) {
+    fn a_page_is_the_same_in_any_order_of_answers(a in scanned(), b in scanned()) {
         let merged = page(&[(1, &a), (2, &b)]);
         prop_assert_eq!(&merged, &page(&[(2, &b), (1, &a)]));
         prop_assert_eq!(&merged, &page(&[(1, &a), (1, &b), (2, &b)]), "who answers twice is heard once");

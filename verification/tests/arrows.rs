@@ -70,7 +70,7 @@ const ARROWS: [Arrow; 5] = [
 ];
 
 /// Everything that is wrong with the dependencies of one crate.
-fn wrong_doors(package: &Package) -> Vec<String> {
+fn wrong_arrows(package: &Package) -> Vec<String> {
     let Some(arrow) = ARROWS.iter().find(|arrow| arrow.from == package.name) else {
         return vec![format!("{} is not on the plan", package.name)];
     };
@@ -113,14 +113,14 @@ fn packages() -> Vec<Package> {
 }
 
 #[test]
-fn every_door_opens_the_right_way() {
+fn every_arrow_points_the_right_way() {
     let packages = packages();
     assert_eq!(
         packages.len(),
         ARROWS.len(),
         "the plan and the workspace name different crates"
     );
-    let wrong: Vec<String> = packages.iter().flat_map(wrong_doors).collect();
+    let wrong: Vec<String> = packages.iter().flat_map(wrong_arrows).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -131,13 +131,13 @@ fn spec_needs_no_operating_system() {
 }
 
 #[test]
-fn wrong_doors_are_found() {
+fn wrong_arrows_are_found() {
     let refused = |from: &str, to: &str, kind: Option<&str>| {
         let dependency = Dependency {
             name: to.to_owned(),
             kind: kind.map(str::to_owned),
         };
-        !wrong_doors(&Package {
+        !wrong_arrows(&Package {
             name: from.to_owned(),
             dependencies: vec![dependency],
         })

@@ -1,7 +1,7 @@
-//! Doors for those who feed arbitrary bytes to this crate's readers (`verification/src/fuzz`).
+//! Entry points for those who feed arbitrary bytes to this crate's readers (`verification/src/fuzz`).
 //!
-//! Whatever the bytes are, a reader gives a value or an error, and a value that is written again is read as the same. A
-//! door panics if that is not so. The doors are in every build: behind a feature, the whole node would be compiled once more
+//! Whatever the bytes are, a reader gives a value or an error, and a value that is written again is read as the same. An
+//! entry point panics if that is not so. They are in every build: behind a feature, the whole node would be compiled once more
 //! for the tests that go through them.
 //!
 //! Values that nobody chose can be made as well, of any type ([`Choices`]), and held against the same laws.

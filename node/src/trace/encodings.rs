@@ -30,7 +30,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> (T, &[u8]) {
 }
 
 /// Epoch fencing that lets a request pass, and what it was shown.
-fn door() -> Circumstances<'static> {
+fn circumstances() -> Circumstances<'static> {
     let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
     let (me, partition) = (member.id, Partition(0));
     let knowledge = Knowledge::of(initial(vec![member], 1, 2).unwrap());
@@ -84,7 +84,7 @@ proptest! {
         (reply, changed) in any_value::<(Reply<Row>, Option<Cell<Row>>)>(),
         floor in any_value::<Stamp>(),
     ) {
-        let (recorder, at) = (recorder(), door());
+        let (recorder, at) = (recorder(), circumstances());
         let stored = StoredRow { cell, floor, gate: GateState::default() };
         let served = Served { reply, changed };
         drop(recorder.stepped(at, &stored, &request, &served));

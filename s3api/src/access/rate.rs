@@ -73,7 +73,7 @@ impl Rates {
             return Ok(None);
         };
         let rate = credential.rate.or(self.default);
-        if rate.is_unsaid() {
+        if rate.is_unset() {
             return Ok(None);
         }
         let announced = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());

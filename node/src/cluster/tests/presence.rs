@@ -42,7 +42,7 @@ fn a_look_pays_the_longer_the_more_it_took() {
 }
 
 #[test]
-fn one_looks_at_a_time_and_whoever_gives_up_leaves_the_turn() {
+fn one_looks_at_a_time_and_one_that_gives_up_leaves_the_turn() {
     let looks = DiskScans::default();
     let first = looks.turn(HERE, at(1));
     assert!(matches!(looks.turn(HERE, at(2)), Turn::Taken));

@@ -124,7 +124,7 @@ fn only_addresses_of_others_are_introduced_and_nonsense_is_not_heard() {
 }
 
 #[test]
-fn who_is_not_needed_and_not_seen_for_long_is_forgotten_whoever_tells_of_it() {
+fn who_is_not_needed_and_not_seen_for_long_is_forgotten_despite_gossip() {
     let mut one = book(1, Written::default(), &["one:1"]);
     let (two, three, four) = (
         book(2, Written::default(), &["two:1"]),
@@ -160,7 +160,7 @@ fn who_is_not_needed_and_not_seen_for_long_is_forgotten_whoever_tells_of_it() {
 }
 
 #[test]
-fn who_is_dismissed_stays_away_whoever_tells_of_it_and_is_back_when_it_runs() {
+fn who_is_dismissed_stays_away_despite_gossip_and_is_back_when_it_runs() {
     let mut one = book(1, Written::default(), &["one:1"]);
     let (mut two, three) = (
         book(2, Written::default(), &["two:1"]),

@@ -80,7 +80,7 @@ pub struct KeySummary {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_ms: Option<u64>,
     /// How much it may ask of a node in a second.
-    #[serde(default, skip_serializing_if = "Rate::is_unsaid")]
+    #[serde(default, skip_serializing_if = "Rate::is_unset")]
     pub rate: Rate,
 }
 
@@ -368,7 +368,7 @@ impl ClusterStore {
 
     /// Says how much an access key may ask of a node in a second.
     pub async fn limit_key(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
-        if !rate.is_unsaid() {
+        if !rate.is_unset() {
             self.all_read(SINCE_EXTENDED_ROWS).await?;
         }
         let change = |row: &mut KeyRow| row.rate = rate;

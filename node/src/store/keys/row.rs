@@ -72,7 +72,7 @@ impl KeyRow {
         if self.operates {
             fields.insert(OPERATES, Blob::from(&[][..]));
         }
-        if !self.rate.is_unsaid() {
+        if !self.rate.is_unset() {
             let json = serde_json::to_vec(&self.rate).expect("it has only texts as keys");
             fields.insert(RATE, Blob::from(&json[..]));
         }

@@ -72,7 +72,7 @@ fn nobody_is_told_of_layouts_what_may_be_lost() {
 
 /// Finds: news that are added to what was known before the lock was taken; a signal before they can be seen.
 #[test]
-fn whatever_is_heard_at_once_is_all_known_and_whoever_waits_for_it_is_told() {
+fn whatever_is_heard_at_once_is_all_known_and_every_waiter_is_told() {
     let peer = node();
     explore(2, move || {
         let said = said(&peer);

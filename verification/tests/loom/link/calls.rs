@@ -53,7 +53,7 @@ fn whatever_is_sent_before_the_end_is_written_once() {
 /// Finds: a wake-up before the frame is there; a request that is sent before its call is in the table; an end that keeps the
 /// calls, or lets new ones in.
 #[test]
-fn whoever_calls_is_answered_or_told_that_the_connection_was_lost() {
+fn every_caller_is_answered_or_told_that_the_connection_was_lost() {
     explore(2, || {
         let connection = Connection {
             lane: Lane::Control,

@@ -19,7 +19,7 @@ fn bring(engine: &Engine, disk: &Disk, key: &'static str) -> Result<(), RowsErro
 /// Finds: a writer that looks whether there is something before it takes the lock under which it goes to sleep; waiting
 /// tasks that are told before the append.
 #[test]
-fn whoever_brings_a_batch_is_told_once_it_is_written() {
+fn a_writer_that_brings_a_batch_is_told_once_it_is_written() {
     explore(2, || {
         let disk = Disk::default();
         let engine = open(&disk);
@@ -82,7 +82,7 @@ fn what_was_brought_before_an_orderly_end_is_settled() {
 
 /// Finds: a settler that does not tell tasks that there is room again; a task that looks before it listens.
 #[test]
-fn whoever_waits_for_memory_gets_it() {
+fn a_writer_that_waits_for_memory_gets_it() {
     explore(3, || {
         // With its key, a quarter of what may be held. Only the small batch before these is ever written.
         static LARGE: [u8; BATCH_MAX_BYTES - 1] = [0; BATCH_MAX_BYTES - 1];
