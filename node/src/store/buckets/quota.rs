@@ -84,11 +84,6 @@ impl Drop for Reserved {
 }
 
 impl ClusterStore {
-    /// What a bucket may hold.
-    pub async fn quota(&self, bucket: &BucketInfo) -> Result<Quota, StoreError> {
-        Ok(Quota::of(&*self.settings_of(bucket).await?))
-    }
-
     /// Sets what a bucket may hold. Other nodes go by what was before for `limits.control_cache_ms`.
     pub async fn set_quota(&self, bucket: &BucketInfo, quota: &Quota) -> Result<(), StoreError> {
         self.set(bucket, &quota.change()).await

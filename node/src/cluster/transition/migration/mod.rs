@@ -193,11 +193,6 @@ impl Movers {
         }
     }
 
-    /// What they did.
-    pub fn moves(&self) -> Arc<Moves> {
-        self.moves.clone()
-    }
-
     /// The same hands, for the work of another, which is counted apart.
     pub(crate) fn of(&self, worker: Worker, moves: Arc<Moves>) -> Self {
         Movers {
