@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use trellis_spec::block::{
     Brought, Data, Dead, Dropped, Held, KeepEvent, Kept, StoreStep, drop_reference, dropped, removable,
 };
+use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::Extent;
 use trellis_spec::peer::Answer;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};

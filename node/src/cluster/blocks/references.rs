@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use trellis_spec::block::{Held, Mark};
+use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::Tree;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
 
 use crate::cluster::common::kept::{Kept, PartitionLocks, Read};

@@ -5,6 +5,7 @@
 
 pub(super) mod blocks;
 pub(super) mod calls;
+pub(super) mod conditional;
 pub(super) mod contact;
 pub(super) mod listing;
 pub(super) mod misses;
@@ -45,6 +46,7 @@ use crate::link::{Lane, Network, PeerId};
 use calls::Calls;
 use misses::{Owed, took};
 use place::{Place, Subject};
+pub(crate) use retry::Contention;
 use retry::Tries;
 use throttle::Throttle;
 use trouble::Trouble;
@@ -56,15 +58,6 @@ pub(crate) struct Ended<O> {
     pub(crate) gate: Gate,
     /// Every replica answered that it has no room, and that was all they were asked.
     pub(crate) full: bool,
-}
-
-/// Do others compete for the row, so that trying again at once would be rude?
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Contention {
-    Expected,
-    Unlikely,
-    /// Work in the background gives way: a client above whose proposal it settled something would have to begin again.
-    GivesWay,
 }
 
 /// Runs the operations of one node on the rows of the cluster.
@@ -340,25 +333,6 @@ impl Coordinator {
             drop(room);
         };
         self.env.spawner.spawn("linger", Box::pin(rest));
-    }
-
-    /// May the operation that took this stamp still be under way?
-    fn is_recent(&self, stamp: Stamp) -> bool {
-        let deadline_us = self.limits.request_deadline_ms.saturating_mul(1000);
-        stamp.time.saturating_add(deadline_us) > self.env.clock.wall_us()
-    }
-
-    /// A pause of a random part of what the last try took, longer with every try.
-    pub(super) async fn pause(&self, tries: &mut Tries, contention: Contention) {
-        let took = tries.again(self.env.clock.monotonic());
-        if contention == Contention::Unlikely && tries.count <= 2 {
-            return;
-        }
-        let longest = took.max(Duration::from_millis(2)) * (1 << tries.count.min(5));
-        let longest = longest.min(Duration::from_millis(self.limits.contention_pause_max_ms));
-        let share = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
-        self.env.clock.sleep(longest * share / 1024).await;
-        tries.begun = self.env.clock.monotonic();
     }
 
     /// Lets clients go first: waits for as long as so many steps of work in the background are to take now.

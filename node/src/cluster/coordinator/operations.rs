@@ -1,7 +1,5 @@
-//! Operations on rows, as the object store calls them.
+//! Reads and unconditional writes of rows, as the object store calls them.
 
-use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use trellis_spec::gate::Gate;
@@ -9,12 +7,10 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{
-    Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Reply,
-    Request, Write, WriteMode, WriteOutcome,
+    Accepted, Content, Fetch, OpId, Read, ReadOutcome, Reply, Request, Write, WriteMode, WriteOutcome,
 };
-use trellis_spec::row::{Row, Swap};
+use trellis_spec::row::Row;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::Guarded;
 
 use super::place::{Place, Spread, Subject, Target};
 use super::poll::Told;
@@ -55,15 +51,6 @@ pub struct Found {
     pub accepted: Option<Accepted<Row>>,
     /// Whether some replica's gate is closed: then the bucket may be gone.
     pub gate: Gate,
-}
-
-/// The result of a guarded change.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Swapped {
-    /// The guard held, and this is there now.
-    Written(Accepted<Row>),
-    /// The guard did not hold of this.
-    Refused(Option<Accepted<Row>>),
 }
 
 impl Found {
@@ -197,84 +184,8 @@ impl Coordinator {
         written(&ended)
     }
 
-    /// A guarded change, in two round trips.
-    pub async fn swap(&self, target: &Target, op: OpId, swap: Swap, until_us: u64) -> Result<Swapped, ClusterError> {
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let turn = self.env.timeout(limit, self.turns.take(&target.address.key)).await;
-        let _turn = turn.map_err(|_| ClusterError::Unreached)?;
-        self.swap_when(target, op, until_us, async { Ok(swap) }).await
-    }
-
-    /// A guarded change of which `decided` will tell; promises are asked for meanwhile. It takes no turn: who holds one
-    /// row's turn while waiting for another row may wait for itself.
-    pub async fn swap_when<E: From<ClusterError>>(
-        &self,
-        target: &Target,
-        op: OpId,
-        until_us: u64,
-        decided: impl Future<Output = Result<Swap, E>>,
-    ) -> Result<Swapped, E> {
-        self.check_clock()?;
-        let place = self.place(&target.address.placement);
-        let change = Later::default();
-        let attempt: Conditional<Row, Later, NodeRules> =
-            Conditional::new(place.sets.clone(), op, change.clone(), until_us);
-        let (first, mut failure) = (self.stamp(Stamp::ZERO), None);
-        let ready = async {
-            match decided.await {
-                Ok(swap) => change.tell(swap),
-                Err(error) => {
-                    failure = Some(error);
-                    ControlFlow::Break(())
-                }
-            }
-        };
-        let ended = self
-            .run_when(target, place, attempt, first, Contention::Expected, ready)
-            .await;
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        match ended.outcome {
-            ConditionalOutcome::Written(accepted) => Ok(Swapped::Written(accepted)),
-            ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
-            ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
-            ConditionalOutcome::Unknown if ended.full => Err(ClusterError::Full.into()),
-            ConditionalOutcome::Unknown => Err(ClusterError::Unknown.into()),
-            ConditionalOutcome::Unreached if ended.full => Err(ClusterError::Full.into()),
-            ConditionalOutcome::Unreached => Err(ClusterError::Unreached.into()),
-        }
-    }
-}
-
-/// A guarded change that is told while its promises are on their way. The driver lets no promise through before that.
-#[derive(Clone, Default)]
-struct Later(Arc<OnceLock<Swap>>);
-
-impl Later {
-    fn tell(&self, swap: Swap) -> ControlFlow<()> {
-        match self.0.set(swap) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
-        }
-    }
-}
-
-impl Change<Row> for Later {
-    fn decide(&self, current: Option<&Accepted<Row>>) -> Decision<Row> {
-        self.0.get().map_or(Decision::Refuse, |swap| swap.decide(current))
-    }
-}
-
-impl Guarded for Later {
-    fn swap(&self) -> Option<&Swap> {
-        self.0.get()
-    }
-}
-
-impl Coordinator {
     /// Stamps of a wrong clock would be refused, or outlive what others write after them.
-    fn check_clock(&self) -> Result<(), ClusterError> {
+    pub(super) fn check_clock(&self) -> Result<(), ClusterError> {
         match self.replica.standing().and_then(Standing::clock_differs_us) {
             Some(_) => Err(ClusterError::Clock),
             None => Ok(()),

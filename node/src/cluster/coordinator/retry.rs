@@ -1,6 +1,20 @@
-//! How an operation that is tried again knows how long to pause.
+//! Trying again: an attempt that met a higher stamp, as a conditional write does that has a rival, pauses for a random time and
+//! takes a fresh one.
 
 use std::time::Duration;
+
+use trellis_spec::stamp::Stamp;
+
+use super::Coordinator;
+
+/// Do others compete for the row, so that trying again at once would be rude?
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Contention {
+    Expected,
+    Unlikely,
+    /// Work in the background gives way: a client above whose proposal it settled something would have to begin again.
+    GivesWay,
+}
 
 /// How often an operation was tried, and since when the last try runs.
 pub(crate) struct Tries {
@@ -19,5 +33,26 @@ impl Tries {
         let took = now.saturating_sub(self.begun);
         self.begun = now;
         took
+    }
+}
+
+impl Coordinator {
+    /// May the operation that took this stamp still be under way?
+    pub(super) fn is_recent(&self, stamp: Stamp) -> bool {
+        let deadline_us = self.limits.request_deadline_ms.saturating_mul(1000);
+        stamp.time.saturating_add(deadline_us) > self.env.clock.wall_us()
+    }
+
+    /// A pause of a random part of what the last try took, longer with every try.
+    pub(in crate::cluster) async fn pause(&self, tries: &mut Tries, contention: Contention) {
+        let took = tries.again(self.env.clock.monotonic());
+        if contention == Contention::Unlikely && tries.count <= 2 {
+            return;
+        }
+        let longest = took.max(Duration::from_millis(2)) * (1 << tries.count.min(5));
+        let longest = longest.min(Duration::from_millis(self.limits.contention_pause_max_ms));
+        let share = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
+        self.env.clock.sleep(longest * share / 1024).await;
+        tries.begun = self.env.clock.monotonic();
     }
 }

@@ -1,9 +1,9 @@
 //! Machines that are written down while they run: of what their records are made.
 
 use trellis_spec::block::{Placing, Pulling};
+use trellis_spec::digest::leaves::Extent;
 use trellis_spec::gate::Deletion;
 use trellis_spec::layout::{Election, Layout, Sources, Sync, election, electors};
-use trellis_spec::leaves::Extent;
 use trellis_spec::listing::{Counted, Listing};
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::row::{Block, BucketId, Row, RowKey};

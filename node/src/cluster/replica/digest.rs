@@ -16,9 +16,9 @@
 
 use std::time::Duration;
 
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::leaves::{Digest, Extent, Leaf, Tree};
 use trellis_spec::layout::Partition;
-use trellis_spec::leaves::{Digest, Extent, Leaf, Tree};
 use trellis_spec::peer::Answer;
 use trellis_spec::row::{BlockName, RowKey, VersionId};
 

@@ -7,8 +7,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::{Partition, Pulled};
-use trellis_spec::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::peer::Answer;
 use trellis_spec::register::{Accepted, Copied, Fetch};
 use trellis_spec::row::{BlockName, Row, RowKey, VersionId};

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{is_set_apart, name_of};
-use trellis_spec::leaves::Tree;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Cell, Content};
 use trellis_spec::row::Row;

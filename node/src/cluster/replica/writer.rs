@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 
 use bytes::Bytes;
-use trellis_spec::comparison::Summed;
+use trellis_spec::digest::comparison::Summed;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Row, RowKey};
