@@ -90,10 +90,12 @@ pub(super) fn read_body(
             move |segment| fetch(coordinator.clone(), segment)
         })
         .buffered(ahead);
+    let mut given_bytes = 0;
     let given = fetched.map_ok(move |fetched| {
         // The stream owns its share until it is dropped.
         let _ = &share;
-        give(coordinator.clone(), fetched, key.clone(), piece_bytes)
+        let yields = ends_turn(&mut given_bytes, fetched.source.len(), piece_bytes);
+        give(coordinator.clone(), fetched, key.clone(), piece_bytes, yields)
     });
     Box::pin(given.try_flatten())
 }
@@ -116,17 +118,25 @@ const GIVEN_BYTES: u32 = 128 << 10;
 /// The same for a body of several blocks, which is sent on threads of its own: fewer calls of the kernel count for more there.
 const GIVEN_OF_LARGE_BYTES: u32 = 512 << 10;
 
-/// What was fetched, in pieces, decrypted if there is a key.
+/// Whether other tasks get their turn before the next block. A reader of small blocks that are all at hand would never wait.
+fn ends_turn(given_bytes: &mut usize, next_bytes: usize, piece_bytes: u32) -> bool {
+    let ends = *given_bytes >= piece_bytes as usize;
+    *given_bytes = if ends { next_bytes } else { *given_bytes + next_bytes };
+    ends
+}
+
+/// What was fetched, in pieces, decrypted if there is a key. It yields between the pieces, and before the first if it is told to.
 fn give(
     coordinator: Arc<Coordinator>,
     fetched: Fetched,
     key: Option<BodyKey>,
     piece_bytes: u32,
+    yields: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, StoreError>> {
-    stream::try_unfold((fetched, false), move |(mut fetched, has_given)| {
+    stream::try_unfold((fetched, yields), move |(mut fetched, yields)| {
         let (coordinator, key) = (coordinator.clone(), key.clone());
         async move {
-            if has_given && !fetched.source.is_empty() {
+            if yields && !fetched.source.is_empty() {
                 yield_now().await;
             }
             let Some(bytes) = fetched.source.next(&coordinator, piece_bytes).await? else {
@@ -147,11 +157,15 @@ fn give(
 }
 
 impl Source {
-    fn is_empty(&self) -> bool {
+    fn len(&self) -> usize {
         match self {
-            Source::Memory(bytes) => bytes.is_empty(),
-            Source::PageCache(_, _, within) => within.is_empty(),
+            Source::Memory(bytes) => bytes.len(),
+            Source::PageCache(_, _, within) => within.len(),
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     async fn next(&mut self, coordinator: &Coordinator, piece_bytes: u32) -> Result<Option<Bytes>, StoreError> {
@@ -288,6 +302,16 @@ fn clamp(offset: u64, length: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_turn_ends_after_a_piece_however_small_the_blocks_are() {
+        let ends = |block_bytes: usize| {
+            let mut given = 0;
+            [(); 6].map(|()| ends_turn(&mut given, block_bytes, 100))
+        };
+        assert_eq!(ends(200), [false, true, true, true, true, true]);
+        assert_eq!(ends(50), [false, false, true, false, true, false]);
+    }
 
     #[test]
     fn only_what_lies_in_the_range_is_read() {
