@@ -105,11 +105,14 @@ fn small_objects_are_copied_at_a_set_rate_while_clients_are_served_and_at_once_w
 fn rows_do_not_wait_for_blocks() {
     const ROWS: usize = 200;
     const BLOCKS: usize = 30;
-    Simulation::run(42, |simulation| async move {
-        let sites = Sites::stocked(&simulation, ROWS, 2 << 10).await;
-        sites.stock(BLOCKS, INLINE_MAX_BYTES + 1).await;
-        let (rows, all) = sites.replace_while_serving(&simulation).await;
-        let least = least(BLOCKS, INLINE_MAX_BYTES + 1);
-        assert!(rows < least / 2 && all > least / 2, "{rows:?} {all:?}");
-    });
+    // With some seeds the view rises in the middle of a copy.
+    for seed in 42..46 {
+        Simulation::run(seed, |simulation| async move {
+            let sites = Sites::stocked(&simulation, ROWS, 2 << 10).await;
+            sites.stock(BLOCKS, INLINE_MAX_BYTES + 1).await;
+            let (rows, all) = sites.replace_while_serving(&simulation).await;
+            let least = least(BLOCKS, INLINE_MAX_BYTES + 1);
+            assert!(rows < least / 2 && all > least / 2, "{seed}: {rows:?} {all:?}");
+        });
+    }
 }

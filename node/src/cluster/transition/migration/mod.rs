@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use trellis_spec::digest::leaves::{Extent, LeafSet};
-use trellis_spec::layout::{Announcement, Compared, GatedRow, Health, LayoutVersion, Partition, Sources};
+use trellis_spec::layout::{Announcement, Compared, GatedRow, Health, LayoutVersion, Partition, Refusal, Sources};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::BucketId;
 
@@ -71,6 +71,14 @@ pub(crate) enum Interrupted {
 }
 
 impl Interrupted {
+    /// Did the view rise? During a copy, this node's own replica is the first to notice.
+    fn is_of_view(&self) -> bool {
+        matches!(
+            self,
+            Interrupted::ViewRose | Interrupted::Refused(Refused::StaleView(Refusal::Stale(_)))
+        )
+    }
+
     /// Is it for want of room?
     pub(crate) fn is_full(&self) -> bool {
         match self {
@@ -310,7 +318,7 @@ impl Movers {
         loop {
             let taken = self.try_to_take_over(partition).await;
             let is_due = || is_due(&self.coordinator.layouts().now(), partition);
-            if !matches!(taken, Err(Interrupted::ViewRose)) || !is_due() {
+            if !taken.as_ref().is_err_and(Interrupted::is_of_view) || !is_due() {
                 return taken;
             }
         }
