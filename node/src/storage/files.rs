@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
 use rustix::fs::{
-    FallocateFlags, OFlags, XattrFlags, fallocate, fcntl_getfl, fcntl_setfl, fgetxattr, fsetxattr, stat, statvfs,
+    FallocateFlags, OFlags, XattrFlags, fallocate, fcntl_getfl, fcntl_setfl, fgetxattr, fsetxattr, fstat, stat, statvfs,
 };
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
@@ -83,6 +83,10 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Fills `data` from `offset` with what the kernel has in memory; false if that is not all of it.
     fn read_cached(&self, _offset: u64, _data: &mut [u8]) -> bool {
         false
+    }
+    /// Whether the file has no name any more, or that is not known. Does not wait for the disk.
+    fn is_removed(&self) -> bool {
+        true
     }
     /// Writes all of `data` at `offset`.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
@@ -302,6 +306,10 @@ impl FileHandle for RealFile {
             }
         }
         true
+    }
+
+    fn is_removed(&self) -> bool {
+        !fstat(&self.0).is_ok_and(|found| found.st_nlink > 0)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -18,6 +18,7 @@ use trellis_spec::row::{Address, Block, Body, Inline, Manifest, PageRef, PartRef
 use super::ingest::block_failed;
 use super::read_failed;
 use crate::cluster::{Coordinator, Target};
+use crate::env::Boxed;
 use crate::storage::CachedBlock;
 
 /// A piece of a body, and where it is in the stream that it was encrypted as, if it was.
@@ -106,10 +107,15 @@ async fn fetch(coordinator: Arc<Coordinator>, segment: Result<Segment, StoreErro
         Piece::Here(bytes) => Source::Memory(bytes),
         Piece::Within(block, within) => match coordinator.cached_block(block, &within) {
             Some(cached) => Source::PageCache(cached, block, within),
-            None => Source::Memory(coordinator.fetch_within(block, within).await.map_err(block_failed)?),
+            None => Source::Memory(from_a_replica(&coordinator, block, within).await?),
         },
     };
     Ok(Fetched { source, place })
+}
+
+/// In a box, for it is large: who finds its blocks in the page cache does not carry it.
+fn from_a_replica(coordinator: &Coordinator, block: Block, within: Range<u32>) -> Boxed<'_, Result<Bytes, StoreError>> {
+    Box::pin(async move { coordinator.fetch_within(block, within).await.map_err(block_failed) })
 }
 
 /// So much is given out at once. It is small enough to stay in the processor's cache on its way from file to socket, and that
@@ -180,8 +186,7 @@ impl Source {
                 return Ok(Some(bytes));
             }
             // The kernel needed the memory for something else, or the file is damaged.
-            let rest = coordinator.fetch_within(*block, within.clone()).await;
-            *self = Source::Memory(rest.map_err(block_failed)?);
+            *self = Source::Memory(from_a_replica(coordinator, *block, within.clone()).await?);
         }
         let Source::Memory(bytes) = self else { return Ok(None) };
         Ok(Some(bytes.split_to(bytes.len().min(piece_bytes as usize))))

@@ -31,6 +31,7 @@ use crate::storage::files::{Files, OpenFor, is_full, parent, renew_folder};
 use crate::storage::folder::OpenError;
 use cached::Buffers;
 use recent::RecentBlocks;
+pub(crate) use stretches::STRETCH_BYTES;
 
 const INCOMING_FOLDER: &str = "incoming";
 const DAMAGED_FOLDER: &str = "damaged";

@@ -12,6 +12,7 @@ pub(super) mod block_files;
 pub(crate) mod claim;
 mod disk;
 pub(super) mod mounts;
+mod open_blocks;
 mod order;
 pub(super) mod pool;
 pub(super) mod rooted;
@@ -24,13 +25,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::blocks::folder::BlockFolder;
+use super::blocks::folder::{BlockFolder, STRETCH_BYTES};
 use super::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
 use super::files::Files;
 use super::folder::OpenError;
 use crate::env::Random;
 use block_files::BlockSetup;
 use disk::{Disk, Look, OpenFiles};
+use open_blocks::OpenBlocks;
 use order::{Entrant, order};
 use rooted::RootedFiles;
 
@@ -43,6 +45,7 @@ pub(super) struct Disks {
     disks: Vec<Disk>,
     /// The same, as they enter for a block.
     entrants: Vec<Entrant>,
+    open: OpenBlocks,
 }
 
 impl Disks {
@@ -66,7 +69,8 @@ impl Disks {
 
     fn of(disks: Vec<Disk>) -> Self {
         let entrants = disks.iter().map(Disk::entrant).collect();
-        Disks { disks, entrants }
+        let open = OpenBlocks::new();
+        Disks { disks, entrants, open }
     }
 
     /// How many there are.
@@ -137,8 +141,14 @@ impl Disks {
 
     /// The only thing here that does not block.
     pub(super) fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
-        let mut folders = self.folders(name).into_iter();
-        folders.find_map(|folder| folder.cached(name, length, within))
+        let open = || {
+            let mut folders = self.folders(name).into_iter();
+            folders.find_map(|folder| folder.cached(name, length, within))
+        };
+        match within.len() <= STRETCH_BYTES {
+            true => self.open.get_or(name, open),
+            false => open(),
+        }
     }
 
     pub(super) fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
@@ -245,8 +255,9 @@ impl Disks {
         folders
     }
 
-    /// Finds out whether disks went away or came back, and says whether any did.
+    /// Finds out whether disks went away or came back, and says whether any did. Blocks that were kept open are closed.
     pub(super) fn look(&self) -> bool {
+        self.open.close();
         let looks: Vec<Look> = self.disks.iter().map(Disk::look).collect();
         looks.contains(&Look::Changed)
     }

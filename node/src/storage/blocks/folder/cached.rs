@@ -16,9 +16,10 @@ use crate::storage::files::FileHandle;
 const FREE_BUFFERS_MAX: usize = 32;
 
 /// A block whose file is open, and was in the page cache a moment ago.
+#[derive(Clone)]
 pub struct CachedBlock {
     file: Arc<dyn FileHandle>,
-    sums: Vec<u8>,
+    sums: Arc<[u8]>,
     length: usize,
     buffers: Arc<Buffers>,
 }
@@ -48,7 +49,7 @@ impl BlockFolder {
         self.was_read(name);
         Some(CachedBlock {
             file,
-            sums,
+            sums: sums.into(),
             length,
             buffers: self.buffers.clone(),
         })
@@ -56,6 +57,11 @@ impl BlockFolder {
 }
 
 impl CachedBlock {
+    /// Whether its file was removed since.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.file.is_removed()
+    }
+
     /// The part of its data that lies in `within`; nothing where that has to come from a disk, or is not right.
     pub(crate) fn read(&self, within: Range<usize>) -> Option<Bytes> {
         if within.end > self.length {

@@ -13,7 +13,7 @@ use super::{BLOCK_MAX_BYTES, BlockFolder, BlockName, BlocksError, Form};
 use crate::storage::files::OpenFor;
 
 /// So much is read and checked at least.
-pub(super) const STRETCH_BYTES: usize = 64 << 10;
+pub(crate) const STRETCH_BYTES: usize = 64 << 10;
 pub(super) const SUM_BYTES: usize = 4;
 
 /// The checksums of a block: CRC-32 of each stretch, little endian. Those of 1 MiB fit into an inode of 256 bytes.
