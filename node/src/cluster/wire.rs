@@ -52,7 +52,11 @@ pub enum DecodeError {
 
 /// The encoding of `value`. Public for those who watch what travels between nodes, and change it to see what comes of it.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    let encoded = postcard::to_extend(value, vec![VERSION]).expect("writing to a vector cannot fail");
+    /// Most messages and rows fit into so much.
+    const USUAL_BYTES: usize = 256;
+    let mut encoded = Vec::with_capacity(USUAL_BYTES);
+    encoded.push(VERSION);
+    let encoded = postcard::to_extend(value, encoded).expect("writing to a vector cannot fail");
     encoded.into()
 }
 

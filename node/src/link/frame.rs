@@ -14,6 +14,8 @@ pub(crate) const HEADER_BYTES: usize = 1 + 8 + 4 + 4;
 
 /// Parts up to this size are copied into the buffer that frames are gathered in; greater ones are sent from where they lie.
 const GATHERED_PART_MAX_BYTES: usize = 4 * 1024;
+/// Most frames fit into so much, so that the buffer need not grow for each of their parts.
+const FRAME_ROOM_BYTES: usize = 1024;
 
 /// One frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,7 +170,7 @@ impl Batch {
 
     fn push_header(&mut self, kind: u8, number: u64, head_bytes: usize, body_bytes: usize) {
         let length = |bytes| u32::try_from(bytes).expect("messages over the lane's limit were refused before");
-        self.gathered.reserve(HEADER_BYTES);
+        self.gathered.reserve(FRAME_ROOM_BYTES);
         self.gathered.put_u8(kind);
         self.gathered.put_u64_le(number);
         self.gathered.put_u32_le(length(head_bytes));

@@ -4,6 +4,8 @@
 
 use std::collections::VecDeque;
 
+use tokio::task::yield_now;
+
 use super::frame::{Batch, Frame};
 use super::limits::Turn;
 use crate::sync::{Mutex, Notify};
@@ -51,16 +53,21 @@ impl Queue {
 
     /// The frames to write next, as soon as there are any; nothing after the last.
     pub(super) async fn next(&self) -> Option<Batch> {
-        loop {
-            match self.take() {
-                Taken::Batch(batch) => return Some(batch),
-                Taken::Nothing => self.wake.notified().await,
-                Taken::End => return None,
-            }
+        while self.is_idle() {
+            self.wake.notified().await;
         }
+        // A task that is woken runs next. Without this, each frame would be written before other tasks can add theirs.
+        yield_now().await;
+        self.take()
     }
 
-    fn take(&self) -> Taken {
+    fn is_idle(&self) -> bool {
+        let waiting = self.waiting.lock().expect("no holder panics");
+        let is_empty = waiting.frames.is_empty() && waiting.ping.is_none() && waiting.pong.is_none();
+        is_empty && matches!(waiting.phase, Phase::Open)
+    }
+
+    fn take(&self) -> Option<Batch> {
         let mut waiting = self.waiting.lock().expect("no holder panics");
         let mut batch = Batch::default();
         if let Some(number) = waiting.ping.take() {
@@ -76,11 +83,7 @@ impl Queue {
             };
             batch.push(frame);
         }
-        match (batch.len(), waiting.phase) {
-            (0, Phase::Open) => Taken::Nothing,
-            (0, Phase::Finishing | Phase::Closed) => Taken::End,
-            (_, Phase::Open | Phase::Finishing | Phase::Closed) => Taken::Batch(batch.seal()),
-        }
+        (batch.len() > 0).then(|| batch.seal())
     }
 
     /// What is queued is the last.
@@ -97,10 +100,4 @@ impl Queue {
         drop(waiting);
         drop(gone);
     }
-}
-
-enum Taken {
-    Batch(Batch),
-    Nothing,
-    End,
 }

@@ -1,5 +1,6 @@
 //! Meshes on loopback, with real sockets.
 
+mod batches;
 mod calls;
 mod faults;
 mod proxy;
