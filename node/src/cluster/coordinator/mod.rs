@@ -227,6 +227,10 @@ impl Coordinator {
             };
         };
         let (gate, full) = (trouble.gate, trouble.is_full(&place.sets));
+        if !trouble.has_proposed() {
+            // Who has not answered yet was only asked, and misses nothing.
+            return Ended { outcome, gate, full };
+        }
         let mut owed = trouble.taken(&place.sets).map(|(round, said)| {
             let mut owed = Owed::new(&self.calls, &place);
             said.into_iter().for_each(|(node, took)| owed.hear(node, took));

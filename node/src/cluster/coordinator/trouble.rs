@@ -66,6 +66,11 @@ impl Trouble {
         None
     }
 
+    /// Was any replica sent a value?
+    pub(super) fn has_proposed(&self) -> bool {
+        self.proposals > 0
+    }
+
     /// The round that brought the last value, and what was said to it so far, if a majority took it.
     pub(crate) fn taken(self, sets: &ReplicaSets) -> Option<(u32, Said)> {
         let (round, said) = self.proposal?;
