@@ -1,7 +1,7 @@
 //! How large a group of the log should be before it is written.
 //!
 //! A sync writes whole pages, and costs as much processor time as a small request. On a fast disk few batches arrive during one.
-//! So where many write at once, the log waits for half of them: the other half keeps the processors busy during the sync.
+//! So where many write at once, the log waits for three quarters of them: the others keep the processors busy during the sync.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub(super) const GATHER_MAX: Duration = Duration::from_millis(2);
 /// Fewer writers than this never wait for each other.
 const WRITERS_MIN: usize = 8;
 /// A group of so many batches or bytes gains little from more.
-const ENOUGH_BATCHES: usize = 16;
+const ENOUGH_BATCHES: usize = 24;
 const ENOUGH_BYTES: usize = 64 << 10;
 
 /// What is known of those who write.
@@ -25,14 +25,14 @@ pub(super) struct Gather {
 impl Gather {
     pub(super) fn is_enough(&self, dirty: &Dirty) -> bool {
         self.writers < WRITERS_MIN
-            || dirty.queued().len() >= (self.writers / 2).min(ENOUGH_BATCHES)
+            || dirty.queued().len() >= (self.writers * 3 / 4).min(ENOUGH_BATCHES)
             || dirty.queued().map(content_bytes).sum::<usize>() >= ENOUGH_BYTES
     }
 
     /// The wait is over. If too few came, the next group waits for fewer than these.
     pub(super) fn waited(&mut self, dirty: &Dirty) {
         if !self.is_enough(dirty) {
-            self.writers = (2 * dirty.queued().len()).saturating_sub(1);
+            self.writers = (4 * dirty.queued().len()).saturating_sub(1) / 3;
         }
     }
 
@@ -56,15 +56,15 @@ mod tests {
     }
 
     #[test]
-    fn a_group_waits_for_half_of_many_writers_until_they_stay_away() {
+    fn a_group_waits_for_most_of_many_writers_until_they_stay_away() {
         let mut gather = Gather::default();
         let wanted = |gather: &Gather, bytes| (1..100).find(|batches| gather.is_enough(&queue(*batches, bytes)));
-        for (synced, queued, batches) in [(1, 0, 1), (4, 3, 1), (7, 5, 6), (1, 0, 6), (500, 0, 16)] {
+        for (synced, queued, batches) in [(1, 0, 1), (4, 3, 1), (7, 5, 9), (1, 0, 9), (500, 0, 24)] {
             gather.synced(synced, &queue(queued, 1));
             assert_eq!(wanted(&gather, 1), Some(batches));
         }
         assert_eq!(wanted(&gather, ENOUGH_BYTES), Some(1));
-        for (came, batches) in [(16, 16), (9, 8), (1, 1)] {
+        for (came, batches) in [(24, 24), (9, 8), (1, 1)] {
             gather.waited(&queue(came, 1));
             assert_eq!(wanted(&gather, 1), Some(batches));
         }

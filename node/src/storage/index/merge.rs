@@ -15,7 +15,7 @@ use super::{Index, IndexError, unless_full};
 
 /// A run is merged with all newer ones when they are so many times as large. A higher number means less to write, and more runs
 /// to look into.
-const NEWER_RATIO: u64 = 2;
+const NEWER_RATIO: u64 = 3;
 /// Everything is merged when one slot of so many is garbage.
 const GARBAGE_RATIO: u64 = 3;
 /// Tables that a step writes, where there is room for them, and keys that it passes.

@@ -7,7 +7,7 @@
 pub(crate) mod format;
 pub(crate) mod recovery;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -292,7 +292,7 @@ impl Tail {
         let mut placed = Vec::new();
         self.group.clear();
         self.group.resize(GROUP_HEADER_BYTES, 0);
-        for (_, batch) in batches {
+        for batch in &last_changes(batches) {
             let offsets = format::encode_batch(batch, &mut self.group);
             for ((key, change), (offset, bytes)) in batch.iter().zip(offsets) {
                 let place = LogPosition::new(self.segment.header.segment, start, offset, bytes)?;
@@ -378,6 +378,18 @@ impl Tail {
     }
 }
 
+/// The batches of a group without the changes that later ones replace. A group is on disk whole or not at all, so nobody misses
+/// them; and every write to a bucket changes the row that has its usage.
+fn last_changes(batches: &[(Position, Arc<Batch>)]) -> Vec<Batch> {
+    let mut later = BTreeSet::new();
+    let mut kept = vec![Batch::new(); batches.len()];
+    for ((_, batch), kept) in batches.iter().zip(&mut kept).rev() {
+        kept.extend(batch.iter().rev().filter(|(key, _)| later.insert(key)).cloned());
+        kept.reverse();
+    }
+    kept
+}
+
 /// How far a segment is extended at a time.
 pub(crate) fn reserve_step(segment_bytes: u64) -> u64 {
     RESERVE_STEP_BYTES.min(segment_bytes)
@@ -397,9 +409,23 @@ fn fresh_header(segment: u64, starts: u64, first: u64, random: &dyn Random) -> S
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::rows::Change;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     proptest! {
+        #[test]
+        fn a_group_has_the_last_change_of_each_key_and_no_other(rows in any::<[[(bool, bool, Option<u8>); 3]; 4]>()) {
+            let row = |(a, b, value): (bool, bool, Option<u8>)| {
+                let change = value.map_or(Change::Remove, |value| Change::Put(vec![value].into()));
+                (Bytes::from(vec![u8::from(a), u8::from(b)]), change)
+            };
+            let group = rows.map(|batch| (Position::default(), Arc::new(batch.map(row).to_vec())));
+            let kept = last_changes(&group);
+            let last: BTreeMap<_, _> = rows.concat().into_iter().map(row).collect();
+            prop_assert_eq!((kept.len(), kept.concat().len()), (group.len(), last.len()));
+            prop_assert_eq!(kept.concat().into_iter().collect::<BTreeMap<_, _>>(), last);
+        }
+
         #[test]
         fn a_segment_is_found_by_its_name(number in any::<u64>()) {
             let path = segment_path(Path::new("log"), number);
