@@ -46,14 +46,15 @@ impl Restart {
         let mut cluster = Cluster::start(&launch).await?;
         println!("| objects | PUT per s | bytes written per PUT | index bytes per object | peak MiB | start, s |");
         println!("|---|---|---|---|---|---|");
-        let each = self.objects / PARTS;
+        let (each, mut written) = (self.objects / PARTS, 0);
         for part in 1..=PARTS {
             let system = System::started("trellis", &cluster);
             system.create_bucket().await?;
-            let clock = Clock::start();
+            // A start after a crash writes the end of the log again; that is no cost of a PUT.
+            let (clock, at_start) = (Clock::start(), system.counted("io", "write_bytes:")?);
             fill(&system, &part.to_string(), self.bytes, each).await?;
             let rate = each as f64 / clock.elapsed().as_secs_f64();
-            let written = system.counted("io", "write_bytes:")? / each;
+            written += system.counted("io", "write_bytes:")? - at_start;
             let peak = system.counted("status", "VmHWM:")? >> 10;
             cluster.kill(0).await?;
             let files = fs::read_dir(launch.folder.join("node-1/rows/index"))?;
@@ -70,7 +71,8 @@ impl Restart {
             }
             let (objects, start) = (part * each, clock.elapsed().as_secs_f64());
             println!(
-                "| {objects} | {rate:.0} | {written} | {} | {peak} | {start:.1} |",
+                "| {objects} | {rate:.0} | {} | {} | {peak} | {start:.1} |",
+                written / objects,
                 index / objects
             );
         }
