@@ -1,7 +1,7 @@
-//! Blocks of which little was read a moment ago, and whose files are still open.
+//! A cache of open block files, for small reads. It is cleared every second.
 //!
-//! Programs that read an object in small ranges come to the same block many times. To open its file and get its checksums takes
-//! longer than to read and check a stretch. Every read is checked all the same.
+//! Small range requests often hit the same block. Opening its file and loading its checksums takes longer than reading and
+//! checking a stretch. Every read is still checked.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
