@@ -9,7 +9,7 @@
 //!
 //! All of it happens under the lock of a partition ([`PartitionLocks`]), as do the changes themselves.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use trellis_spec::layout::Partition;
 
@@ -107,22 +107,37 @@ impl<T> Kept<T> {
 
 /// A lock for each partition, and what is kept under it. Some partitions may share one.
 #[derive(Debug)]
-pub(crate) struct PartitionLocks<T>(Vec<Mutex<T>>);
+pub(crate) struct PartitionLocks<T>(Vec<RwLock<T>>);
+
+/// The lock of a partition in the hands of a reader. It does not show the totals: only a writer mends them after a panic.
+pub(crate) struct Shared<'a, T> {
+    _guard: RwLockReadGuard<'a, T>,
+}
 
 impl<T: Default> PartitionLocks<T> {
     pub(crate) fn new() -> Self {
         const LOCKS: usize = 256;
-        PartitionLocks((0..LOCKS).map(|_| Mutex::default()).collect())
+        PartitionLocks((0..LOCKS).map(|_| RwLock::default()).collect())
     }
 
-    pub(crate) fn lock(&self, partition: Partition) -> MutexGuard<'_, T> {
-        let lock = &self.0[usize::from(partition.0) % self.0.len()];
-        lock.lock().unwrap_or_else(|poisoned| {
+    pub(crate) fn lock(&self, partition: Partition) -> RwLockWriteGuard<'_, T> {
+        let lock = self.of(partition);
+        lock.write().unwrap_or_else(|poisoned| {
             // What a panicking request left in the store is whole, for batches are atomic; totals may lack its change.
             lock.clear_poison();
             let mut kept = poisoned.into_inner();
             *kept = T::default();
             kept
         })
+    }
+
+    /// Keeps changes out, but not other readers.
+    pub(crate) fn share(&self, partition: Partition) -> Shared<'_, T> {
+        let _guard = self.of(partition).read().unwrap_or_else(PoisonError::into_inner);
+        Shared { _guard }
+    }
+
+    fn of(&self, partition: Partition) -> &RwLock<T> {
+        &self.0[usize::from(partition.0) % self.0.len()]
     }
 }

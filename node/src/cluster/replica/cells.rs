@@ -20,7 +20,7 @@ use trellis_spec::tombstone::Periods;
 
 use super::summary::Listable;
 use super::writer::{Trees, Writer};
-use crate::cluster::common::kept::PartitionLocks;
+use crate::cluster::common::kept::{PartitionLocks, Shared};
 use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
 use crate::cluster::wire::decode;
 use crate::storage::{Position, Rows, Versioned};
@@ -63,10 +63,15 @@ impl Cells {
         Cells { has_tallies, ..self }
     }
 
-    /// Rows of one partition are read and changed one request at a time, so that an object's row and the gate it must
-    /// pass are seen together.
+    /// Rows of one partition are changed one request at a time, so that an object's row and the gate it must pass are seen
+    /// together.
     pub(crate) fn lock(&self, partition: Partition) -> Writer<'_> {
         Writer::new(self, self.partitions.lock(partition))
+    }
+
+    /// Readers see row and gate together too, and do not wait for each other's disk.
+    pub(super) fn share(&self, partition: Partition) -> Shared<'_, Trees> {
+        self.partitions.share(partition)
     }
 
     /// Can rows be had at all?

@@ -243,45 +243,49 @@ impl Replica {
         self.keeper.name(data, urgency).await
     }
 
-    /// Answers one request.
+    /// Answers one request. The rarer ones are boxed: every call would allocate and copy room for the largest.
     pub(crate) async fn answer(&self, envelope: Envelope, payload: Payload) -> Answered {
         let (at, call) = (RequestContext::of(&envelope), envelope.call);
         let answered = match call {
             Call::Row { key, gate, request } => self.row(at, &key, gate.as_deref(), &request).await,
             Call::Scan { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                self.scan::<Row>(at, &from, &to, limit, gate).await
+                Box::pin(self.scan::<Row>(at, &from, &to, limit, gate)).await
             }
             Call::Summarize { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                self.scan::<Summary>(at, &from, &to, limit, gate).await
+                Box::pin(self.scan::<Summary>(at, &from, &to, limit, gate)).await
             }
-            Call::Skip { from, to, limit } => self.deleted(at, from, &to, limit).await,
+            Call::Skip { from, to, limit } => Box::pin(self.deleted(at, from, &to, limit)).await,
             Call::StoreBlock(reference) => {
                 let block = payload.into_block(reference.block);
-                self.keep_block(at, reference, Some(block)).await
+                Box::pin(self.keep_block(at, reference, Some(block))).await
             }
-            Call::ReferBlock(reference) => self.keep_block(at, reference, None).await,
+            Call::ReferBlock(reference) => Box::pin(self.keep_block(at, reference, None)).await,
             Call::FetchBlock(name) => match self.enter(at) {
                 Ok(admitted) => {
-                    let found = self.keeper.fetch(name).await;
+                    let found = Box::pin(self.keeper.fetch(name)).await;
                     return self.tell_block(admitted.partition(), name, found);
                 }
                 Err(refused) => Err(refused),
             },
             Call::FetchWithin { block, from, to } => match self.enter(at) {
                 Ok(admitted) => {
-                    let found = self.keeper.fetch_within(block, from as usize..to as usize).await;
+                    let found = Box::pin(self.keeper.fetch_within(block, from as usize..to as usize)).await;
                     return self.tell_block(admitted.partition(), block, found);
                 }
                 Err(refused) => Err(refused),
             },
-            Call::Pull { extent, from, limit } => self.pull(at, &extent, from.unwrap_or_default(), limit).await,
-            Call::Digest(summed) => self.digest(at, summed).await,
-            Call::Leaves(root) => self.leaves(at, root).await,
-            Call::PullReferences { extent, after, limit } => self.pull_references(at, &extent, after, limit).await,
-            Call::Report(keys) => self.report(at, &keys).await,
-            Call::Forget(tombstones) => self.forget(at, &tombstones).await,
+            Call::Pull { extent, from, limit } => {
+                Box::pin(self.pull(at, &extent, from.unwrap_or_default(), limit)).await
+            }
+            Call::Digest(summed) => Box::pin(self.digest(at, summed)).await,
+            Call::Leaves(root) => Box::pin(self.leaves(at, root)).await,
+            Call::PullReferences { extent, after, limit } => {
+                Box::pin(self.pull_references(at, &extent, after, limit)).await
+            }
+            Call::Report(keys) => Box::pin(self.report(at, &keys)).await,
+            Call::Forget(tombstones) => Box::pin(self.forget(at, &tombstones)).await,
         };
         let answer = match answered {
             Ok(answer) => answer,
@@ -320,7 +324,9 @@ impl Replica {
         request: &Request<Row>,
     ) -> Result<(Answer, Position), Refused> {
         // The view is compared under the lock: who pulls rows under a newer one waits for it, and misses nothing.
-        let mut rows = self.cells.lock(at.partition);
+        let is_read = matches!(request, Request::Read(_));
+        let _shared = is_read.then(|| self.cells.share(at.partition));
+        let mut rows = (!is_read).then(|| self.cells.lock(at.partition));
         let (shown, admitted) = self.enter_for(at, key)?;
         let epoch = PartitionEpoch::of(&admitted);
         let gate_key = gate;
@@ -347,6 +353,7 @@ impl Replica {
         let mut position = cell.written_at.max(gate.written_at).max(floor.written_at);
         if let Some(changed) = served.changed.filter(|_| !self.lacks(request)) {
             let room = room::asked(request, &stored.cell);
+            let rows = rows.as_mut().expect("a read changes nothing");
             let replaced = rows.replace(epoch, key, &stored.cell, changed, room)?;
             step.iter_mut().for_each(|step| step.stored(replaced));
             position = position.max(replaced);

@@ -4,7 +4,7 @@
 //! never lag, and the holder of the lock may tell them.
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
+use std::sync::RwLockWriteGuard;
 
 use bytes::Bytes;
 use trellis_spec::digest::comparison::Summed;
@@ -39,11 +39,11 @@ pub(crate) struct Trees {
 /// See the module.
 pub(crate) struct Writer<'a> {
     pub(super) cells: &'a Cells,
-    pub(super) trees: MutexGuard<'a, Trees>,
+    pub(super) trees: RwLockWriteGuard<'a, Trees>,
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(cells: &'a Cells, trees: MutexGuard<'a, Trees>) -> Self {
+    pub(crate) fn new(cells: &'a Cells, trees: RwLockWriteGuard<'a, Trees>) -> Self {
         Writer { cells, trees }
     }
 
