@@ -63,15 +63,18 @@ impl Calls {
             // Nothing would break through the others alone. But its clients shall go where they are served, and be seen to.
             return Box::pin(std::future::ready((Answer::Failed, Bytes::new())));
         }
-        let (calls, partition) = (self.clone(), envelope.partition);
+        let partition = envelope.partition;
         if node == self.me {
+            let (replica, pause) = (self.replica.clone(), self.resend_pause);
             return Box::pin(async move {
-                if envelope.call.needs_floor() {
-                    calls.until_open(partition).await;
+                // Until this node knows its floor, as others are asked again until they do.
+                while envelope.call.needs_floor() && replica.is_entering(partition) {
+                    replica.rest(pause).await;
                 }
-                calls.replica.answer_here(envelope, payload).await
+                replica.answer_here(envelope, payload).await
             });
         }
+        let calls = self.clone();
         let message = Message {
             head: encode(&envelope),
             body: payload.into_bytes(),
@@ -113,13 +116,6 @@ impl Calls {
                 }
             }
         })
-    }
-
-    /// Returns when this node knows its floor, as others are asked again until they do.
-    async fn until_open(&self, partition: Partition) {
-        while self.replica.is_entering(partition) {
-            self.env.clock.sleep(self.resend_pause).await;
-        }
     }
 
     /// Sends until there is an answer.

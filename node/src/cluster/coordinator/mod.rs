@@ -300,9 +300,9 @@ impl Coordinator {
 
     /// This node first, then the others by how long their answers take.
     pub(crate) fn nearest_first(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-        let distance = |node: &NodeId| match self.round_trip_to(*node) {
-            _ if *node == self.me() => Duration::ZERO,
-            round_trip => round_trip.unwrap_or(Duration::MAX),
+        let distance = |node: &NodeId| match *node == self.me() {
+            true => Duration::ZERO,
+            false => self.round_trip_to(*node).unwrap_or(Duration::MAX),
         };
         nodes.sort_by_cached_key(|node| (distance(node), *node));
         nodes
@@ -367,8 +367,8 @@ impl Coordinator {
 
     /// Ends when replicas had time for two round trips to the farthest of them, or for what the limits say.
     pub(super) fn patience(&self, place: &Place) -> Boxed<'static, ()> {
-        let members = place.sets.members();
-        let farthest = members.iter().filter_map(|node| self.round_trip_to(*node)).max();
+        let others = place.sets.members().into_iter().filter(|node| *node != self.me());
+        let farthest = others.filter_map(|node| self.round_trip_to(node)).max();
         let least = Duration::from_millis(self.limits.patience_ms);
         self.env.clock.sleep(least.max(farthest.unwrap_or_default() * 2))
     }

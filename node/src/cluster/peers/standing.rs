@@ -232,12 +232,15 @@ impl Standing {
                 news.changed().await;
             }
         };
+        let says_yes = |now: &Now| !now.refused.is_some() && is_welcome(now);
+        if says_yes(&self.now()) {
+            return true;
+        }
         if !is_decided(&self.now()) {
             // When that takes too long, the answer below is no.
-            let _ = self.env.timeout(PATIENCE, decided).await;
+            let _ = Box::pin(self.env.timeout(PATIENCE, decided)).await;
         }
-        let now = self.now();
-        !now.refused.is_some() && is_welcome(&now)
+        says_yes(&self.now())
     }
 
     /// The answer to a message, if it is a greeting.

@@ -217,9 +217,10 @@ impl ClusterStore {
     pub(super) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
         match gate {
             Gate::Open => Ok(()),
-            Gate::Closed => match self.reopen(bucket).await? {
+            // Boxed, or every read would carry room for it.
+            Gate::Closed => match Box::pin(self.reopen(bucket)).await? {
                 Some(BehindGate::Open) | None => Ok(()),
-                Some(BehindGate::Gone) => Err(self.gone(bucket).await),
+                Some(BehindGate::Gone) => Err(Box::pin(self.gone(bucket)).await),
             },
         }
     }
