@@ -59,7 +59,7 @@ pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
         return Ok(Authenticated {
             caller: Caller::Anonymous,
             credential: None,
-            payload: Payload::read(hash, &parts.headers, None)?,
+            payload: Payload::read(hash, &parts.headers, || None)?,
         });
     };
     check_claim(&claim, parts, query, region, now)?;
@@ -115,15 +115,16 @@ fn check_signature(
     match claim {
         AnyClaim::Version2(claim) => {
             claim.check_signature(parts, query, path, secret)?;
-            Payload::read(header(parts, HASH_HEADER).unwrap_or(UNSIGNED), &parts.headers, None)
+            Payload::read(header(parts, HASH_HEADER).unwrap_or(UNSIGNED), &parts.headers, || None)
         }
         AnyClaim::Version4(claim) => {
             let hashes = payload_hashes(claim, parts, query)?;
-            let (signed, signer) = find_signed(claim, parts, secret, &hashes)?;
+            let (signed, key) = find_signed(claim, parts, secret, &hashes)?;
             // A client that opens a presigned URL may demand more of the body than its signer, but not less.
             let demands = std::iter::once(signed).chain(hashes.iter().copied());
             let hash = demands.into_iter().find(|hash| *hash != UNSIGNED).unwrap_or(UNSIGNED);
-            Payload::read(hash, &parts.headers, Some(signer))
+            let signer = || Some(ChunkSigner::new(key, &claim.date, &claim.scope, &claim.signature));
+            Payload::read(hash, &parts.headers, signer)
         }
     }
 }
@@ -200,7 +201,7 @@ fn check_time(claim: &Claim, now: WallTime) -> Result<(), Fault> {
 
 /// What changes the meaning of a request must be signed.
 fn check_signed_headers(claim: &Claim, parts: &Parts) -> Result<(), Fault> {
-    let signed = |name: &str| claim.signed_headers.iter().any(|signed| signed == name);
+    let signed = |name: &str| claim.signed_headers.split(';').any(|signed| signed == name);
     let amz = parts
         .headers
         .keys()
@@ -232,21 +233,20 @@ fn payload_hashes<'r>(claim: &Claim, parts: &'r Parts, query: &'r Query) -> Resu
     }
 }
 
-/// The one of `hashes` that the signature covers.
+/// The one of `hashes` that the signature covers, and the key that made it.
 fn find_signed<'h>(
     claim: &Claim,
     parts: &Parts,
     secret: &Secret,
     hashes: &[&'h str],
-) -> Result<(&'h str, ChunkSigner), Fault> {
+) -> Result<(&'h str, SigningKey), Fault> {
     let key = SigningKey::derive(secret, &claim.scope);
     let mut expected = None;
     for hash in hashes {
         for request in signature::canonical_requests(parts, &claim.signed_headers, hash) {
             let to_sign = signature::string_to_sign(&claim.date, &claim.scope, &request);
             if key.matches(to_sign.as_bytes(), &claim.signature) {
-                let signer = ChunkSigner::new(key, &claim.date, &claim.scope, &claim.signature);
-                return Ok((hash, signer));
+                return Ok((hash, key));
             }
             expected.get_or_insert((to_sign, request));
         }

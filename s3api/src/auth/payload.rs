@@ -39,7 +39,11 @@ pub(in super::super) enum Trailer {
 impl Payload {
     /// Reads what stands for the body: a hash, or the name of a mode. Chunk framing that the headers announce is never
     /// content, also where the mode does not ask for it: it is taken off, or the request is refused.
-    pub(crate) fn read(text: &str, headers: &HeaderMap, signer: Option<ChunkSigner>) -> Result<Payload, Fault> {
+    pub(crate) fn read(
+        text: &str,
+        headers: &HeaderMap,
+        signer: impl FnOnce() -> Option<ChunkSigner>,
+    ) -> Result<Payload, Fault> {
         let payload = Payload::mode(text, signer)?;
         match payload {
             Payload::Unsigned if chunked::is_framed(headers) => {
@@ -61,12 +65,12 @@ impl Payload {
         }
     }
 
-    fn mode(text: &str, signer: Option<ChunkSigner>) -> Result<Payload, Fault> {
+    fn mode(text: &str, signer: impl FnOnce() -> Option<ChunkSigner>) -> Result<Payload, Fault> {
         match text {
             UNSIGNED => Ok(Payload::Unsigned),
             "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Payload::Chunks(None, Trailer::Present)),
-            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => signed_chunks(signer, Trailer::Absent),
-            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => signed_chunks(signer, Trailer::Present),
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => signed_chunks(signer(), Trailer::Absent),
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => signed_chunks(signer(), Trailer::Present),
             text if text.starts_with("STREAMING-AWS4-ECDSA") => Err(Fault::not_implemented("Signature Version 4A")),
             text => unhex(&text.to_ascii_lowercase()).map(Payload::Hash).ok_or_else(|| {
                 let message = "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER, \

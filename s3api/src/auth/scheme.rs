@@ -34,8 +34,8 @@ pub(super) struct Claim {
     pub(crate) scope: Scope,
     /// `YYYYMMDD'T'HHMMSS'Z'`.
     pub(crate) date: String,
-    /// In lower case, in the order in which they were signed.
-    pub(super) signed_headers: Vec<String>,
+    /// In lower case, in the order in which they were signed, with `;` between them.
+    pub(super) signed_headers: String,
     pub(crate) signature: String,
     pub(crate) place: Place,
 }
@@ -120,7 +120,7 @@ fn in_header(text: &str, parts: &Parts) -> Result<Claim, Fault> {
         access_key,
         scope,
         date,
-        signed_headers: split_headers(signed),
+        signed_headers: signed.to_ascii_lowercase(),
         signature: signature.to_owned(),
         place: Place::Header,
     })
@@ -158,7 +158,7 @@ fn in_query(query: &Query) -> Result<Claim, Fault> {
         access_key,
         scope,
         date: field("X-Amz-Date")?.to_owned(),
-        signed_headers: split_headers(field("X-Amz-SignedHeaders")?),
+        signed_headers: field("X-Amz-SignedHeaders")?.to_ascii_lowercase(),
         signature: field("X-Amz-Signature")?.to_owned(),
         place: Place::Query {
             expires_seconds: expires,
@@ -178,8 +178,4 @@ pub(super) fn split_credential(text: &str) -> Option<(String, Scope)> {
         service: service.to_owned(),
     };
     (terminator == "aws4_request" && !access_key.is_empty()).then_some((access_key, scope))
-}
-
-fn split_headers(text: &str) -> Vec<String> {
-    text.split(';').map(str::to_ascii_lowercase).collect()
 }

@@ -119,37 +119,28 @@ pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str)
 
 /// The canonical forms of a request that a client may have signed: with the path coded as the rules say, and with the path
 /// exactly as it was sent, which is what some clients sign; and with tabs as white space, or as they are.
-pub(super) fn canonical_requests(parts: &Parts, signed_headers: &[String], payload: &str) -> Vec<String> {
+pub(super) fn canonical_requests(parts: &Parts, signed_headers: &str, payload: &str) -> Vec<String> {
+    const BLANKS: [&[char]; 2] = [&[' ', '\t'], &[' ']];
     let sent = parts.uri.path();
     let coded = encode(&decode_bytes(sent), b"/");
-    let paths = if coded == sent {
-        vec![coded]
-    } else {
-        vec![coded, sent.to_owned()]
-    };
-    let query = canonical_query(parts.uri.query().unwrap_or_default());
-    let lines = |blanks: &[char]| -> String {
-        let mut lines = String::with_capacity(256);
-        for name in signed_headers {
-            lines.extend([name, ":"]);
-            push_header(&mut lines, parts, name, blanks);
-            lines.push('\n');
-        }
-        lines
-    };
-    let collapsed = lines(&[' ', '\t']);
+    let paths = &[&coded, sent][..if coded == sent { 1 } else { 2 }];
+    let query = parts.uri.query().map(canonical_query).unwrap_or_default();
     // Most SDKs collapse all white space, but that for Go only spaces.
     let tabs = parts.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
-    let headers = if tabs {
-        vec![collapsed, lines(&[' '])]
-    } else {
-        vec![collapsed]
+    let request = |path: &str, blanks: &[char]| {
+        let mut text = String::with_capacity(512);
+        text.extend([parts.method.as_str(), "\n", path, "\n", &query, "\n"]);
+        for name in signed_headers.split(';') {
+            text.extend([name, ":"]);
+            push_header(&mut text, parts, name, blanks);
+            text.push('\n');
+        }
+        text.extend(["\n", signed_headers, "\n", payload]);
+        text
     };
-    let (method, names) = (parts.method.as_str(), signed_headers.join(";"));
-    let request = |headers: &str, path: &str| [method, path, &query, headers, &names, payload].join("\n");
-    headers
+    BLANKS[..if tabs { 2 } else { 1 }]
         .iter()
-        .flat_map(|headers| paths.iter().map(|path| request(headers, path)))
+        .flat_map(|blanks| paths.iter().map(|path| request(path, blanks)))
         .collect()
 }
 
@@ -229,8 +220,8 @@ mod tests {
             .header("x-amz-content-sha256", empty)
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let signed = ["host", "range", "x-amz-content-sha256", "x-amz-date"].map(str::to_owned);
-        let requests = canonical_requests(&parts, &signed, empty);
+        let signed = "host;range;x-amz-content-sha256;x-amz-date";
+        let requests = canonical_requests(&parts, signed, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
@@ -247,8 +238,8 @@ mod tests {
             .header("x-amz-content-sha256", empty)
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let signed = ["host", "x-amz-content-sha256", "x-amz-date"].map(str::to_owned);
-        let requests = canonical_requests(&parts, &signed, empty);
+        let signed = "host;x-amz-content-sha256;x-amz-date";
+        let requests = canonical_requests(&parts, signed, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";

@@ -43,7 +43,7 @@ use crate::http::connection::now;
 use crate::http::fault::{Code, Fault};
 use crate::http::intake::{Intake, Prospect};
 use crate::http::late;
-use crate::http::notes::Entry;
+use crate::http::notes::{Entry, Notes};
 use crate::http::uri::{self, Query, Target};
 use crate::s3::call::{self, Call};
 use crate::s3::door::Door;
@@ -135,9 +135,14 @@ impl<S: ObjectStore> Door<S> {
         let path = uri::full_path(self.path(&parts), self.host(&parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
         let find = async |key: AccessKey| self.store.credential(&key).await.map_err(Fault::from);
-        intake.notes.request(&target, &Caller::Anonymous);
+        let note = |caller: &Caller| {
+            if self.config.log_request.is_some() {
+                intake.notes.request(&target, caller);
+            }
+        };
+        note(&Caller::Anonymous);
         let who = auth::authenticate(&parts, &query, &path, &self.config.region, now, find).await?;
-        intake.notes.request(&target, &who.caller);
+        note(&who.caller);
         let metered = self
             .config
             .rates
@@ -155,20 +160,7 @@ impl<S: ObjectStore> Door<S> {
             payload: who.payload,
             idle,
         };
-        let cause = Cause {
-            operation: operation.name.to_owned(),
-            caller: match &who.caller {
-                Caller::Key(key) => key.as_str().to_owned(),
-                Caller::Anonymous => String::new(),
-            },
-            address: intake
-                .notes
-                .peer
-                .address
-                .map(|address| address.to_string())
-                .unwrap_or_default(),
-            request_id: intake.notes.request_id.to_string(),
-        };
+        let cause = cause(operation, &who.caller, &intake.notes);
         let call = Call {
             target,
             query,
@@ -254,6 +246,23 @@ impl<S: ObjectStore> Door<S> {
             ]),
             content: Content::Short(text.into()),
         }
+    }
+}
+
+/// What events say of the request. A read causes none.
+fn cause(operation: &Operation, caller: &Caller, notes: &Notes) -> Cause {
+    if matches!(operation.method, "GET" | "HEAD") {
+        return Cause::default();
+    }
+    let address = notes.peer.address.map(|address| address.to_string());
+    Cause {
+        operation: operation.name.to_owned(),
+        caller: match caller {
+            Caller::Key(key) => key.as_str().to_owned(),
+            Caller::Anonymous => String::new(),
+        },
+        address: address.unwrap_or_default(),
+        request_id: notes.request_id.to_string(),
     }
 }
 

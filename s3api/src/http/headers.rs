@@ -1,5 +1,7 @@
 //! Request headers: conditions and checksums, as the store wants them.
 
+use std::borrow::Cow;
+
 use hyper::header::HeaderMap;
 
 use super::clock;
@@ -34,13 +36,17 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, Fau
 
 /// When a read is answered; `prefix` is `x-amz-copy-source-` for the source of a copy.
 pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, Fault> {
-    let date = |name: &str| {
+    let named = |name| match prefix {
+        "" => Cow::Borrowed(name),
+        prefix => Cow::Owned([prefix, name].concat()),
+    };
+    let date = |name| {
         // A date that cannot be read does not count, says RFC 9110.
-        text(headers, &[prefix, name].concat()).map(|text| text.and_then(clock::parse_http))
+        text(headers, &named(name)).map(|text| text.and_then(clock::parse_http))
     };
     Ok(ReadCondition {
-        if_match: etags(headers, &[prefix, "if-match"].concat())?,
-        if_none_match: etags(headers, &[prefix, "if-none-match"].concat())?,
+        if_match: etags(headers, &named("if-match"))?,
+        if_none_match: etags(headers, &named("if-none-match"))?,
         if_modified_since: date("if-modified-since")?,
         if_unmodified_since: date("if-unmodified-since")?,
     })

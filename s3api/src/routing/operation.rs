@@ -158,7 +158,7 @@ impl Operation {
         for (name, value) in query.iter() {
             self.check_parameter(name, value)?;
         }
-        for (name, value) in headers {
+        for (name, value) in headers.iter().filter(|(name, _)| !self.honours_header(name.as_str())) {
             self.check_header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?;
         }
         Ok(())
@@ -217,8 +217,9 @@ impl Operation {
         self.selectors.iter().any(|selector| selects(selector)) || self.parameters.contains(&name)
     }
 
+    /// Refuses a header that the operation does not honour, unless it asks for nothing.
     fn check_header(&self, name: &str, value: &str) -> Result<(), Fault> {
-        if self.honours_header(name) || !known::is_header(self.name, name) || value.is_empty() {
+        if !known::is_header(self.name, name) || value.is_empty() {
             return Ok(());
         }
         if !known::is_value(name, value) {

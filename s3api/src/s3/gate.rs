@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
@@ -203,10 +204,12 @@ impl<'c> Gate<'c> {
     }
 
     /// Reads an object that `find` finds, if the call may. Who may neither read nor list does not learn whether it exists.
+    ///
+    /// `find` is pinned where it is made, for each move would copy some kilobytes.
     pub(crate) async fn read<T>(
         &self,
         key: &ObjectKey,
-        find: impl Future<Output = Result<T, StoreError>>,
+        find: Pin<&mut impl Future<Output = Result<T, StoreError>>>,
         info: impl FnOnce(&T) -> &ObjectInfo,
     ) -> Result<T, Fault> {
         let ask = |subject: Subject<'_>, metadata: Option<&Metadata>| {

@@ -1,6 +1,7 @@
 //! CopyObject and UploadPartCopy.
 
 use std::future::ready;
+use std::pin::pin;
 
 use hyper::header::HeaderMap;
 use s3s::dto;
@@ -122,7 +123,7 @@ async fn open_source<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Sour
         }
         found => (key, found),
     };
-    let mut reader = gate.read(&key, ready(found), S::Reader::info).await?;
+    let mut reader = gate.read(&key, pin!(ready(found)), S::Reader::info).await?;
     let encryption = encryption::unlock(door, call, "x-amz-copy-source-", &mut reader).await?;
     let mut copied = Copied {
         source: format!("{bucket}/{}", key.as_str()),

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hyper::header::{HeaderMap, HeaderName};
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES, HeaderMap,
+    HeaderName,
+};
 
 use super::{acl, tagging};
 use crate::auth::chunked;
@@ -101,33 +104,28 @@ fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault>
 }
 
 /// The headers that give metadata back.
-pub(crate) fn to_headers(metadata: &Metadata) -> Vec<(HeaderName, &str)> {
+pub(crate) fn to_headers(metadata: &Metadata) -> impl Iterator<Item = (HeaderName, &str)> {
+    const REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
+    const STORAGE_CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
+    let content_type = metadata.content_type.as_deref().unwrap_or("binary/octet-stream");
     let fields = [
-        (
-            "content-type",
-            Some(metadata.content_type.as_deref().unwrap_or("binary/octet-stream")),
-        ),
-        ("cache-control", metadata.cache_control.as_deref()),
-        ("content-disposition", metadata.content_disposition.as_deref()),
-        ("content-encoding", metadata.content_encoding.as_deref()),
-        ("content-language", metadata.content_language.as_deref()),
-        ("expires", metadata.expires.as_deref()),
-        (
-            "x-amz-website-redirect-location",
-            metadata.website_redirect_location.as_deref(),
-        ),
-        ("x-amz-storage-class", metadata.storage_class.as_deref()),
+        (CONTENT_TYPE, Some(content_type)),
+        (CACHE_CONTROL, metadata.cache_control.as_deref()),
+        (CONTENT_DISPOSITION, metadata.content_disposition.as_deref()),
+        (CONTENT_ENCODING, metadata.content_encoding.as_deref()),
+        (CONTENT_LANGUAGE, metadata.content_language.as_deref()),
+        (EXPIRES, metadata.expires.as_deref()),
+        (REDIRECT, metadata.website_redirect_location.as_deref()),
+        (STORAGE_CLASS, metadata.storage_class.as_deref()),
     ];
-    let fields = fields
-        .into_iter()
-        .filter_map(|(name, value)| Some((HeaderName::from_static(name), value?)));
+    let fields = fields.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let user = metadata.user.iter().filter_map(|(name, value)| {
         Some((
             HeaderName::try_from(format!("{USER_PREFIX}{name}")).ok()?,
             value.as_str(),
         ))
     });
-    fields.chain(user).collect()
+    fields.chain(user)
 }
 
 #[cfg(test)]
@@ -154,9 +152,10 @@ mod tests {
                 user: [(name, text.clone())].into(),
                 beside: Default::default(),
             };
-            let given = to_headers(&kept).into_iter();
+            let given = to_headers(&kept);
             let given = given.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
-            prop_assert_eq!(parse(&given.collect()).ok(), Some(kept));
+            let given = given.collect();
+            prop_assert_eq!(parse(&given).ok(), Some(kept));
         }
     }
 

@@ -1,5 +1,7 @@
 //! GetObject and HeadObject.
 
+use std::pin::pin;
+
 use hyper::StatusCode;
 use hyper::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, HeaderMap, HeaderName, LAST_MODIFIED, VARY,
@@ -42,7 +44,7 @@ pub(crate) async fn get<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<An
     check_version(&call)?;
     encryption::check_read(&call)?;
     let key = call.object()?;
-    let found = door.store.get_object(&gate.bucket, &key);
+    let found = pin!(door.store.get_object(&gate.bucket, &key));
     let mut reader = gate.read(&key, found, S::Reader::info).await?;
     encryption::unlock(door, &call, "", &mut reader).await?;
     let (answer, extent) = head_of(door, &call, reader.info())?;
@@ -61,7 +63,7 @@ pub(crate) async fn head<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<A
     check_version(&call)?;
     encryption::check_read(&call)?;
     let key = call.object()?;
-    let found = door.store.head_object(&gate.bucket, &key);
+    let found = pin!(door.store.head_object(&gate.bucket, &key));
     let info = gate.read(&key, found, |info| info).await?;
     encryption::admit(door, &call, &info).await?;
     let (answer, extent) = head_of(door, &call, &info)?;
