@@ -119,7 +119,7 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for nodes in [1, 3] {
-        let (one, two, other) = (honest(7, nodes), honest(7, nodes), honest(8, nodes));
+        let (one, two, other) = (honest(7, nodes), honest(7, nodes), honest(1, nodes));
         assert_eq!(one.digest, two.digest);
         assert_eq!(one.history, two.history);
         assert_eq!(one.harms, two.harms);
@@ -128,10 +128,10 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 fn assert_noticed(sabotage: Sabotage, nodes: usize) {
-    assert_noticed_within(SEEDS_TO_NOTICE_MAX, &[], sabotage, nodes);
+    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, &[], sabotage, nodes);
 }
 
-fn assert_noticed_within(seeds: u64, spared: &[Field], sabotage: Sabotage, nodes: usize) {
+fn assert_noticed_within(mut seeds: impl Iterator<Item = u64>, spared: &[Field], sabotage: Sabotage, nodes: usize) {
     let setup = |seed| Setup {
         sabotage,
         scale: Scale {
@@ -146,12 +146,12 @@ fn assert_noticed_within(seeds: u64, spared: &[Field], sabotage: Sabotage, nodes
         assert_eq!(run.ending, Ending::Regular, "{}\n{}", run.setup, run.faults.join("\n"));
         !run.is_good()
     };
-    assert!((1..=seeds).any(bad), "{sabotage} went unnoticed");
+    assert!(seeds.any(bad), "{sabotage} went unnoticed");
 }
 
 #[test]
 fn rows_that_are_acknowledged_before_they_are_durable_are_noticed() {
-    assert_noticed_within(SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::EagerWrites, 3);
+    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::EagerWrites, 3);
 }
 
 #[test]
@@ -178,7 +178,9 @@ fn rows_that_a_new_owner_was_not_given_are_noticed() {
 #[test]
 fn tombstones_that_are_forgotten_too_early_are_noticed() {
     // It shows seldom, and not at all where clocks are so wrong that nothing is forgotten.
-    assert_noticed_within(5 * SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::FalseReports, 3);
+    // The search takes minutes, so it begins with a seed that shows it. Change that one when the test gets slow.
+    let seeds = [61].into_iter().chain(1..=5 * SEEDS_TO_NOTICE_MAX);
+    assert_noticed_within(seeds, &UNNEEDED, Sabotage::FalseReports, 3);
 }
 
 #[test]
@@ -187,6 +189,7 @@ fn a_run_that_goes_wrong_is_made_smaller() {
         sabotage: Sabotage::OldCopies,
         scale: Scale {
             safety_max_s: 10,
+            spared: UNNEEDED.into(),
             ..Scale::default()
         },
         ..Setup::new(seed, 3)
