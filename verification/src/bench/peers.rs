@@ -15,8 +15,8 @@ use crate::s3client::{Credentials, Endpoint, Request};
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(200);
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Ports of one node: S3, and what it has besides. SeaweedFS adds 10,000 to some of them.
-const PORTS: u16 = 5;
+/// Ports of one node: S3, and what it has besides.
+const PORTS: u16 = 8;
 const ACCESS_KEY: &str = "benchkey";
 const SECRET_KEY: &str = "benchsecret";
 
@@ -213,6 +213,11 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
         format!("-master.port={}", port + 1),
         format!("-volume.port={}", port + 2),
         format!("-filer.port={}", port + 3),
+        // By itself it adds 10,000 for these, and meets the ports that the kernel gives to clients.
+        format!("-s3.port.grpc={}", port + 4),
+        format!("-master.port.grpc={}", port + 5),
+        format!("-volume.port.grpc={}", port + 6),
+        format!("-filer.port.grpc={}", port + 7),
         "-volume.max=50".to_owned(),
         "-master.volumeSizeLimitMB=1024".to_owned(),
     ];
