@@ -1,7 +1,7 @@
 //! Taking in a body: inline when it is small, else cut into blocks that are stored while more arrives.
 //!
-//! Nothing is read from the client that there is no room for: a block waits for its share of the node's block memory,
-//! and an upload for its window. No more than the block being filled is copied.
+//! A block that was read waits for its share of the node's block memory, and for the upload's window. It does not take the share
+//! earlier, or slow clients could hold all of it. While that memory is used up, an upload holds one block at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl BlockUpload {
         }
     }
 
-    /// Sends one more block; waits while the window is full.
+    /// Sends one more block; waits while the window is full, and while the next block would find no room.
     async fn push(&mut self, data: Bytes, urgency: Urgency) -> Result<(), StoreError> {
         while self.pending.len() >= self.coordinator.limits.upload_window_blocks.max(1) {
             self.wait_for_one().await?;
@@ -155,6 +155,9 @@ impl BlockUpload {
         };
         self.coordinator.env.spawner.spawn("store a block", Box::pin(store));
         self.pending.push_back(pending);
+        while !self.pending.is_empty() && self.coordinator.is_block_memory_full() {
+            self.wait_for_one().await?;
+        }
         Ok(())
     }
 

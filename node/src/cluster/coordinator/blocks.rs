@@ -62,6 +62,11 @@ impl Coordinator {
             .expect("the semaphore is never closed"))
     }
 
+    /// Whether all room for blocks is taken, or promised to those who wait.
+    pub(crate) fn is_block_memory_full(&self) -> bool {
+        self.upload_memory.available_permits() == 0
+    }
+
     /// Names data away from the network's threads, so that they can be stored.
     pub(crate) async fn name_block(&self, data: Bytes, urgency: Urgency) -> Result<NamedBlock, BlockError> {
         let named = self.replica.name_block(data, urgency).await;

@@ -1,4 +1,4 @@
-//! Three nodes in memory, under a seed: the conformance suite, what operations cost, what is collected, uploads that
+//! Three nodes in memory, under a seed: the conformance suite, what operations cost in time and memory, what is collected, uploads that
 //! nobody finishes, and access keys.
 
 mod annotations;
@@ -10,6 +10,7 @@ mod entries;
 mod full_disk;
 mod keys;
 mod lifecycle;
+mod memory;
 mod quota;
 mod rights;
 mod round_trips;
