@@ -16,9 +16,9 @@ use crate::storage::blocks::packing::BlocksConfig;
 use crate::storage::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
 use crate::storage::folder::{DataFolder, OpenError};
 
-/// Threads that read, for each disk; reads never queue behind writes, which wait for the disk.
+/// Most threads that read, for each disk; reads never queue behind writes, which wait for the disk.
 const READ_THREADS: usize = 4;
-/// Threads that write and sync, for each disk. More than the cores, because most of them wait for the disk most of
+/// Most threads that write and sync, for each disk. More than the cores, because most of them wait for the disk most of
 /// the time.
 const WRITE_THREADS: usize = 24;
 /// How often it is looked whether disks went away or came back.

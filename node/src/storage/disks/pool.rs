@@ -1,10 +1,13 @@
 //! A few threads for work that blocks, so that it blocks no network thread.
+//!
+//! A pool begins with one thread. The last idle one starts another when it takes a job, up to the limit. Callers start none: a
+//! thread inherits the nice value of the one that starts it, and those of downloads are nicer (`start/runtime.rs`).
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{Builder, JoinHandle};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Builder, JoinHandle, Scope};
 
 use tokio::sync::{Semaphore, oneshot};
 
@@ -22,25 +25,28 @@ pub(super) struct Unfinished;
 pub(super) struct Pool {
     jobs: Option<Sender<Job>>,
     slots: Arc<Semaphore>,
-    threads: Vec<JoinHandle<()>>,
+    /// It ends after all others.
+    first: Option<JoinHandle<()>>,
 }
 
 impl Pool {
-    pub(crate) fn new(name: &str, threads: usize) -> io::Result<Self> {
+    pub(crate) fn new(name: &str, threads_max: usize) -> io::Result<Self> {
         let (jobs, queue) = channel();
-        let queue = Arc::new(Mutex::new(queue));
-        let start = |_| {
-            let queue = queue.clone();
-            Builder::new()
-                .name(name.to_owned())
-                .spawn(move || while run_next(&queue) {})
+        let workers = Workers {
+            name: name.to_owned(),
+            queue: Mutex::new(queue),
+            counts: Mutex::new(Counts {
+                idle: 1,
+                unstarted: threads_max.saturating_sub(1),
+            }),
         };
-        let started = (0..threads).map(start).collect::<io::Result<_>>()?;
-        let slots = Arc::new(Semaphore::new(threads * (1 + WAITING_PER_THREAD)));
+        let first = workers
+            .builder()
+            .spawn(move || thread::scope(|scope| workers.work(scope)))?;
         Ok(Self {
             jobs: Some(jobs),
-            slots,
-            threads: started,
+            slots: Arc::new(Semaphore::new(threads_max * (1 + WAITING_PER_THREAD))),
+            first: Some(first),
         })
     }
 
@@ -66,20 +72,127 @@ impl Pool {
     }
 }
 
-fn run_next(queue: &Mutex<Receiver<Job>>) -> bool {
-    let job = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
-    let Ok(job) = job else { return false };
-    // The panic is the job's; the one who waits for it is told by the answer that never comes.
-    let _ = catch_unwind(AssertUnwindSafe(job));
-    true
-}
-
 impl Drop for Pool {
     fn drop(&mut self) {
         self.jobs = None;
-        for thread in self.threads.drain(..) {
-            // Threads catch the panics of their jobs.
-            let _ = thread.join();
+        // Threads catch the panics of their jobs.
+        let _ = self.first.take().map(JoinHandle::join);
+    }
+}
+
+/// What the threads of a pool share.
+struct Workers {
+    name: String,
+    queue: Mutex<Receiver<Job>>,
+    counts: Mutex<Counts>,
+}
+
+struct Counts {
+    idle: usize,
+    unstarted: usize,
+}
+
+impl Workers {
+    fn builder(&self) -> Builder {
+        Builder::new().name(self.name.clone())
+    }
+
+    fn work<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        while let Some(job) = self.next_job() {
+            self.become_busy(scope);
+            // The panic is the job's; the one who waits for it is told by the answer that never comes.
+            let _ = catch_unwind(AssertUnwindSafe(job));
+            self.counts().idle += 1;
         }
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
+    }
+
+    /// Leaves an idle thread for the next job. If the system gives none, the next job tries again.
+    fn become_busy<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        let mut counts = self.counts();
+        counts.idle -= 1;
+        if counts.idle == 0 && counts.unstarted > 0 && self.builder().spawn_scoped(scope, || self.work(scope)).is_ok() {
+            counts.idle += 1;
+            counts.unstarted -= 1;
+        }
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+    use rustix::process::{getpriority_process, nice};
+
+    use super::*;
+
+    /// Runs `jobs` that each wait until `together` of them run; what `look` saw in each.
+    async fn meet<T: Send + 'static>(pool: &Pool, jobs: usize, together: usize, look: fn() -> T) -> Vec<T> {
+        let barrier = Arc::new(Barrier::new(together));
+        let job = |_| {
+            let barrier = barrier.clone();
+            pool.run(move || {
+                barrier.wait();
+                look()
+            })
+        };
+        let seen = join_all((0..jobs).map(job)).await;
+        seen.into_iter().map(Result::unwrap).collect()
+    }
+
+    #[tokio::test]
+    async fn as_many_jobs_as_the_limit_run_at_once_and_no_more() {
+        let pool = Pool::new("limit", 5).unwrap();
+        let threads = meet(&pool, 100, 5, || thread::current().id()).await;
+        assert_eq!(HashSet::<_>::from_iter(threads).len(), 5);
+    }
+
+    #[test]
+    fn threads_are_not_as_nice_as_those_who_hand_over_jobs() {
+        let niceness = || getpriority_process(None).unwrap();
+        let pool = Pool::new("nice", 3).unwrap();
+        let caller = move || {
+            nice(1).unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            runtime.block_on(meet(&pool, 3, 3, niceness))
+        };
+        assert_eq!(thread::spawn(caller).join().unwrap(), [niceness(); 3]);
+    }
+
+    #[tokio::test]
+    async fn a_panic_costs_no_thread() {
+        let pool = Pool::new("panic", 2).unwrap();
+        for _ in 0..3 {
+            assert_eq!(pool.run::<()>(|| panic!("as the test wants")).await, Err(Unfinished));
+        }
+        assert_eq!(meet(&pool, 2, 2, || 7).await, [7, 7]);
+    }
+
+    #[test]
+    fn dropping_waits_for_all_jobs() {
+        let (pool, done) = (Pool::new("drop", 4).unwrap(), Arc::new(AtomicUsize::new(0)));
+        let barrier = Arc::new(Barrier::new(4));
+        for _ in 0..20 {
+            let (barrier, done) = (barrier.clone(), done.clone());
+            let job = move || {
+                barrier.wait();
+                done.fetch_add(1, Ordering::SeqCst);
+            };
+            // One poll hands it over.
+            let _ = pool.run(job).now_or_never();
+        }
+        drop(pool);
+        assert_eq!(done.load(Ordering::SeqCst), 20);
     }
 }
