@@ -39,7 +39,8 @@ pub(crate) struct References {
     trees: PartitionLocks<Trees>,
 }
 
-type Trees = BTreeMap<Partition, Kept<Referred>>;
+/// Boxed, because a map makes room for eleven, and most have one.
+type Trees = BTreeMap<Partition, Box<Kept<Referred>>>;
 
 /// The totals of a partition's references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -160,9 +160,9 @@ impl Writer<'_> {
     fn counted(&mut self, epoch: PartitionEpoch) -> Result<Option<&mut Counted>, CellsError> {
         let counted = match self.trees.counted.entry(epoch) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(Counted::load(self.cells, epoch)?),
+            Entry::Vacant(unknown) => unknown.insert(Counted::load(self.cells, epoch)?.map(Box::new)),
         };
-        Ok(counted.as_mut())
+        Ok(counted.as_deref_mut())
     }
 
     /// Adds to the batch that changes a row what it changes in the numbers.
@@ -221,7 +221,7 @@ impl Writer<'_> {
             is_marked: true,
             written_at,
         };
-        self.trees.counted.insert(epoch, Some(counted));
+        self.trees.counted.insert(epoch, Some(Box::new(counted)));
         Ok(())
     }
 

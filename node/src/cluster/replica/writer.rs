@@ -25,13 +25,13 @@ use crate::storage::{Batch, Change, Position, Room, Versioned};
 /// Rows that are summed up at a time. Requests of clients do not wait for more.
 pub(super) const READ_ROWS: usize = 100;
 
-/// What is kept of the epochs of a partition.
+/// What is kept of the epochs of a partition. Most have one, and a map makes room for eleven: what is large is boxed.
 #[derive(Debug, Default)]
 pub(crate) struct Trees {
     /// Of those whose rows were summed up.
-    sums: BTreeMap<PartitionEpoch, Sums>,
+    sums: BTreeMap<PartitionEpoch, Box<Sums>>,
     /// What their buckets hold, as far as somebody asked; nothing for those whose rows were not counted.
-    pub(super) counted: BTreeMap<PartitionEpoch, Option<Counted>>,
+    pub(super) counted: BTreeMap<PartitionEpoch, Option<Box<Counted>>>,
     /// The tombstones that listings skipped.
     pub(super) deleted: BTreeMap<PartitionEpoch, Stretches>,
 }
