@@ -5,6 +5,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use futures_core::future::LocalBoxFuture;
 use serde::Serialize;
 
 use super::output::{print, quoted};
@@ -19,6 +20,8 @@ pub(crate) const CONFIG_VARIABLE: &str = "TRELLIS_CONFIG";
 
 /// Where root keeps the configuration of a machine's node.
 pub(crate) const CONFIG_OF_ROOT: &str = "/etc/trellis/trellis.toml";
+
+type Work<'a> = Box<dyn FnOnce(Client) -> LocalBoxFuture<'a, CliResult> + 'a>;
 
 /// Which node to ask, and how to print what it says.
 #[derive(Debug, Args)]
@@ -44,6 +47,11 @@ pub(crate) struct Asking {
 impl Asking {
     /// Connects to the node and runs `work` with it.
     pub(crate) fn ask<F: Future<Output = CliResult>>(&self, work: impl FnOnce(Client) -> F) -> CliResult {
+        self.ask_boxed(Box::new(|client| Box::pin(work(client))))
+    }
+
+    /// Not generic, so that the program has it once and not for each command.
+    fn ask_boxed(&self, work: Work<'_>) -> CliResult {
         let folder = self.folder()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
