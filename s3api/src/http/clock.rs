@@ -118,8 +118,8 @@ pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
 
 /// Adds a number below 100 in two digits. A listing has thousands of them, for which formatting is slow.
 fn push_two(text: &mut String, number: i64) {
-    for digit in [number / 10, number % 10] {
-        text.extend(u32::try_from(digit).ok().and_then(|digit| char::from_digit(digit, 10)));
+    for digit in [number / 10 % 10, number % 10] {
+        text.push(char::from(b'0' + digit.unsigned_abs() as u8));
     }
 }
 

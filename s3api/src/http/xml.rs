@@ -170,9 +170,9 @@ pub(crate) fn push_text(document: &mut String, text: &str) {
 /// Like S3 we write them as character references.
 fn escape_controls(bytes: Vec<u8>) -> Vec<u8> {
     let special = |byte: u8| byte < 0x20 && byte != b'\n' && byte != b'\t';
-    // Without a way out in the middle the processor looks at many bytes at once.
-    let has_special = |piece: &[u8]| piece.iter().fold(false, |found, byte| found | special(*byte));
-    if !bytes.chunks(256).any(has_special) {
+    let has_special = |piece: &[u8]| piece.iter().copied().any(special);
+    let (words, rest) = bytes.as_chunks();
+    if !words.iter().any(|word| has_control(*word) && has_special(word)) && !has_special(rest) {
         return bytes;
     }
     let mut escaped = Vec::with_capacity(bytes.len() + 64);
@@ -184,6 +184,12 @@ fn escape_controls(bytes: Vec<u8>) -> Vec<u8> {
         }
     }
     escaped
+}
+
+/// Is one of these bytes below 0x20? Only such a byte gains its highest bit when 0x20 is taken from each.
+fn has_control(bytes: [u8; 8]) -> bool {
+    let (word, each) = (u64::from_ne_bytes(bytes), |byte| u64::from_ne_bytes([byte; 8]));
+    word.wrapping_sub(each(0x20)) & !word & each(0x80) != 0
 }
 
 /// A document with this element as its root.
@@ -231,6 +237,18 @@ mod tests {
             let delete = Delete { objects: vec![object], quiet: None };
             let read = read::<Delete>(&write(&delete).unwrap()).unwrap();
             prop_assert_eq!(&read.objects[0].key, &key);
+        }
+    }
+
+    #[test]
+    fn every_control_is_escaped_wherever_it_stands() {
+        for others in [b' ', b'\n', 0xff] {
+            for (byte, at) in (0..=255).flat_map(|byte| (0..19).map(move |at| (byte, at))) {
+                let mut bytes = vec![others; 19];
+                bytes[at] = byte;
+                let is_special = matches!(byte, 0..=8 | 0xb..=0x1f);
+                assert_eq!(escape_controls(bytes.clone()) != bytes, is_special, "{bytes:?}");
+            }
         }
     }
 
