@@ -17,6 +17,17 @@ const BLOCK_BYTES: usize = 64;
 type Block = [u8; BLOCK_BYTES];
 type State = [u32; 4];
 
+/// An array with one value for each number. In a program that is optimised for size, the compiler leaves loops as they are, and
+/// keeps their vectors in memory: eight streams would take half as long again.
+macro_rules! unrolled {
+    ($name:ident in [$($number:literal)*] => $value:expr) => {
+        [$({
+            let $name: usize = $number;
+            $value
+        }),*]
+    };
+}
+
 /// A running MD5.
 #[derive(Clone)]
 pub(super) struct Md5 {
@@ -147,7 +158,7 @@ fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block
             let mut vectors: [u32x4<S>; 4] = from_fn(|word| u32x4::from_fn(simd, |lane| states[lane][word]));
             #[expect(clippy::needless_range_loop, reason = "it is a place in the blocks of each lane")]
             for place in 0..blocks[0].len() {
-                let words = side_by_side(simd, from_fn(|lane| &blocks[lane][place]));
+                let words = side_by_side(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
                 vectors = mixed(vectors, &words, constants);
             }
             store(&vectors, states);
@@ -164,9 +175,10 @@ fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Bloc
             let mut vectors: [u32x8<S>; 4] = from_fn(|word| u32x8::from_fn(simd, |lane| states[lane][word]));
             #[expect(clippy::needless_range_loop, reason = "it is a place in the blocks of each lane")]
             for place in 0..blocks[0].len() {
-                let low = side_by_side(simd, from_fn(|lane| &blocks[lane][place]));
-                let high = side_by_side(simd, from_fn(|lane| &blocks[4 + lane][place]));
-                vectors = mixed(vectors, &from_fn(|word| low[word].combine(high[word])), constants);
+                let low = side_by_side(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
+                let high = side_by_side(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][place]));
+                let words = unrolled!(word in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15] => low[word].combine(high[word]));
+                vectors = mixed(vectors, &words, constants);
             }
             store(&vectors, states);
         },
@@ -185,17 +197,17 @@ fn store<S: Simd, V: SimdBase<S, Element = u32>>(vectors: &[V; 4], states: &mut 
 fn side_by_side<S: Simd>(simd: S, blocks: [&Block; 4]) -> [u32x4<S>; 16] {
     let mut words = [u32x4::splat(simd, 0); 16];
     let (quarters, _) = words.as_chunks_mut();
-    for (number, quarter) in quarters.iter_mut().enumerate() {
+    unrolled!(number in [0 1 2 3] => {
         let [a, b, c, d]: [u32x4<S>; 4] =
-            blocks.map(|block| words_of::<4>(&block[16 * number..16 * (number + 1)]).simd_into(simd));
+            unrolled!(lane in [0 1 2 3] => words_of::<4>(&blocks[lane][16 * number..]).simd_into(simd));
         let (even, odd) = ((a.zip_low(c), a.zip_high(c)), (b.zip_low(d), b.zip_high(d)));
-        *quarter = [
+        quarters[number] = [
             even.0.zip_low(odd.0),
             even.0.zip_high(odd.0),
             even.1.zip_low(odd.1),
             even.1.zip_high(odd.1),
         ];
-    }
+    });
     words
 }
 
