@@ -1,11 +1,11 @@
 //! Large bodies, hashed beside each other.
 //!
 //! A body hands over what it took, a piece at a time, and threads beside the network's hash the pieces of several bodies at
-//! once ([`md5`]). A piece waits for others until there is one of each body that is being taken in, or until its own body
-//! needs the result. So a body alone is hashed at once. One that comes more slowly than the others is not waited for again
-//! before it has its next piece.
+//! once ([`md5`]). Bodies come in bursts, so each may be some pieces ahead of its hashes. Pieces wait for others until there is one of
+//! each body that is being taken in, or until a body cannot go on. So a body alone is hashed at once. One that comes more slowly than
+//! the others is not waited for again before it has its next piece.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, available_parallelism};
 
@@ -16,12 +16,12 @@ use super::{Algorithm, Hasher, md5};
 
 /// Of each body so much is hashed before the next: what several algorithms need is then still in the processor's cache.
 const STRIDE_BYTES: usize = 16 << 10;
+/// A body with so much that is not hashed yet waits.
+const AHEAD_BYTES: usize = 8 << 20;
+/// While all bodies together have so much, each is one piece ahead and no more.
+const ALL_AHEAD_BYTES: usize = 32 << 20;
 
-static BODIES: Mutex<Bodies> = Mutex::new(Bodies {
-    joined: 0,
-    expected: BTreeSet::new(),
-    waiting: Vec::new(),
-});
+static BODIES: Mutex<Bodies> = Mutex::new(Bodies::new());
 
 static IS_DUE: Condvar = Condvar::new();
 
@@ -34,84 +34,81 @@ static THREADS: LazyLock<usize> = LazyLock::new(|| {
 
 /// A body among those that are hashed together.
 pub(crate) struct Participant {
-    /// None before it handed something over.
+    /// None while it has its hashers.
     id: Option<u64>,
-    handed_over: Option<oneshot::Receiver<Vec<Hasher>>>,
 }
 
 struct Bodies {
     /// How many there ever were.
     joined: u64,
+    queues: BTreeMap<u64, Queue>,
     /// Those whose next piece is worth waiting for.
     expected: BTreeSet<u64>,
-    waiting: Vec<Job>,
+    /// Those that have a piece and that no thread hashes, in the order of their turns.
+    ready: VecDeque<u64>,
+    ahead_bytes: usize,
 }
 
-/// A piece of a body that is to be hashed.
+/// What is to be hashed of one body.
+struct Queue {
+    /// A piece stays until it is hashed.
+    pieces: VecDeque<Bytes>,
+    ahead_bytes: usize,
+    /// A thread has them while it hashes the first piece.
+    hashers: Vec<Hasher>,
+    /// The body, if it waits for the first piece.
+    waiting: Option<oneshot::Sender<()>>,
+}
+
+/// A piece of a body that is being hashed.
 struct Job {
     body: u64,
     piece: Bytes,
     hashers: Vec<Hasher>,
-    /// The body waits for it.
-    is_needed: bool,
-    done: oneshot::Sender<Vec<Hasher>>,
 }
 
 impl Participant {
     /// One more; none where there are no threads to be had.
     pub(crate) fn new() -> Option<Participant> {
-        (*THREADS > 0).then_some(Participant {
-            id: None,
-            handed_over: None,
-        })
+        (*THREADS > 0).then_some(Participant { id: None })
     }
 
     /// Whether something was handed over, and the hashers are gone with it.
     pub(crate) fn is_away(&self) -> bool {
-        self.handed_over.is_some()
+        self.id.is_some()
     }
 
     /// Has the next piece hashed, behind the one before. The hashers are gone until [`Participant::settle`].
     pub(crate) async fn hash(&mut self, hashers: &mut Vec<Hasher>, piece: Bytes) {
-        self.settle(hashers).await;
-        let (done, handed_over) = oneshot::channel();
-        self.handed_over = Some(handed_over);
+        let id = *self.id.get_or_insert_with(|| bodies().join(std::mem::take(hashers)));
+        wait_until(id, Bodies::has_room).await;
         let mut bodies = bodies();
-        let id = *self.id.get_or_insert_with(|| {
-            bodies.joined += 1;
-            bodies.joined
-        });
-        bodies.expected.insert(id);
-        bodies.waiting.push(Job {
-            body: id,
-            piece,
-            hashers: std::mem::take(hashers),
-            is_needed: false,
-            done,
-        });
+        bodies.add(id, piece);
         bodies.tell();
     }
 
     /// Waits until everything is hashed.
     pub(crate) async fn settle(&mut self, hashers: &mut Vec<Hasher>) {
-        let Some(handed_over) = self.handed_over.take() else {
-            return;
-        };
         if let Some(id) = self.id {
-            bodies().need(id);
+            wait_until(id, Bodies::is_hashed).await;
+            *hashers = self.leave();
         }
-        // Without its hashers a body has no end, and fails.
-        *hashers = handed_over.await.unwrap_or_default();
+    }
+
+    fn leave(&mut self) -> Vec<Hasher> {
+        let Some(id) = self.id.take() else {
+            return Vec::new();
+        };
+        let mut bodies = bodies();
+        let hashers = bodies.leave(id);
+        bodies.tell();
+        hashers
     }
 }
 
 impl Drop for Participant {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            let mut bodies = bodies();
-            bodies.expected.remove(&id);
-            bodies.waiting.retain(|job| job.body != id);
-        }
+        self.leave();
     }
 }
 
@@ -119,15 +116,82 @@ fn bodies() -> MutexGuard<'static, Bodies> {
     BODIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Bodies {
-    /// A body cannot go on without its piece. Those that have none ready are late.
-    fn need(&mut self, body: u64) {
-        let Some(job) = self.waiting.iter_mut().find(|job| job.body == body) else {
-            return;
+/// Waits for pieces of a body, until something holds that does when all of them are hashed.
+async fn wait_until(body: u64, holds: fn(&Bodies, u64) -> bool) {
+    loop {
+        let hashed = {
+            let mut bodies = bodies();
+            if holds(&bodies, body) {
+                return;
+            }
+            let hashed = bodies.need(body);
+            bodies.tell();
+            hashed
         };
-        job.is_needed = true;
-        self.expected = self.waiting.iter().map(|job| job.body).collect();
-        self.tell();
+        let _ = hashed.await;
+    }
+}
+
+impl Bodies {
+    const fn new() -> Bodies {
+        Bodies {
+            joined: 0,
+            queues: BTreeMap::new(),
+            expected: BTreeSet::new(),
+            ready: VecDeque::new(),
+            ahead_bytes: 0,
+        }
+    }
+
+    fn join(&mut self, hashers: Vec<Hasher>) -> u64 {
+        let queue = Queue {
+            pieces: VecDeque::new(),
+            ahead_bytes: 0,
+            hashers,
+            waiting: None,
+        };
+        self.joined += 1;
+        self.queues.insert(self.joined, queue);
+        self.joined
+    }
+
+    fn leave(&mut self, body: u64) -> Vec<Hasher> {
+        let queue = self.queues.remove(&body).expect("a body leaves once");
+        self.ahead_bytes -= queue.ahead_bytes;
+        self.expected.remove(&body);
+        self.ready.retain(|ready| *ready != body);
+        queue.hashers
+    }
+
+    fn queue(&mut self, body: u64) -> &mut Queue {
+        self.queues.get_mut(&body).expect("the body has not left")
+    }
+
+    fn is_hashed(&self, body: u64) -> bool {
+        self.queues[&body].pieces.is_empty()
+    }
+
+    fn has_room(&self, body: u64) -> bool {
+        self.is_hashed(body) || (self.queues[&body].ahead_bytes < AHEAD_BYTES && self.ahead_bytes < ALL_AHEAD_BYTES)
+    }
+
+    fn add(&mut self, body: u64, piece: Bytes) {
+        if self.is_hashed(body) {
+            self.ready.push_back(body);
+        }
+        self.expected.insert(body);
+        self.ahead_bytes += piece.len();
+        let queue = self.queue(body);
+        queue.ahead_bytes += piece.len();
+        queue.pieces.push_back(piece);
+    }
+
+    /// A body cannot go on before its first piece is hashed. Those that have none are late.
+    fn need(&mut self, body: u64) -> oneshot::Receiver<()> {
+        let (waiting, hashed) = oneshot::channel();
+        self.queue(body).waiting = Some(waiting);
+        self.expected.retain(|body| !self.queues[body].pieces.is_empty());
+        hashed
     }
 
     /// Wakes a thread if there is something for it.
@@ -139,23 +203,52 @@ impl Bodies {
 
     fn is_due(&self) -> bool {
         let wanted = self.expected.len().clamp(1, md5::LANES);
-        self.waiting.len() >= wanted || self.waiting.iter().any(|job| job.is_needed)
+        self.ready.len() >= wanted || self.ready.iter().any(|body| self.queues[body].waiting.is_some())
+    }
+
+    /// The first pieces of those whose turn it is.
+    fn take(&mut self) -> Vec<Job> {
+        let count = self.ready.len().min(md5::LANES);
+        let job = |body| {
+            let queue = self.queues.get_mut(&body).expect("one that left is not ready");
+            Job {
+                body,
+                piece: queue.pieces[0].clone(),
+                hashers: std::mem::take(&mut queue.hashers),
+            }
+        };
+        self.ready.drain(..count).map(job).collect()
+    }
+
+    fn finish(&mut self, job: Job) {
+        // The body may be gone.
+        let Some(queue) = self.queues.get_mut(&job.body) else {
+            return;
+        };
+        queue.pieces.pop_front();
+        queue.hashers = job.hashers;
+        queue.ahead_bytes -= job.piece.len();
+        self.ahead_bytes -= job.piece.len();
+        if !queue.pieces.is_empty() {
+            self.ready.push_back(job.body);
+        }
+        if let Some(waiting) = queue.waiting.take() {
+            let _ = waiting.send(());
+        }
     }
 }
 
 fn hash_what_is_due() {
+    let mut jobs = Vec::new();
     loop {
-        let waited = IS_DUE.wait_while(bodies(), |bodies| !bodies.is_due());
+        let mut bodies = bodies();
+        jobs.into_iter().for_each(|job| bodies.finish(job));
+        let waited = IS_DUE.wait_while(bodies, |bodies| !bodies.is_due());
         let mut bodies = waited.unwrap_or_else(PoisonError::into_inner);
-        let count = bodies.waiting.len().min(md5::LANES);
-        let mut jobs: Vec<Job> = bodies.waiting.drain(..count).collect();
+        jobs = bodies.take();
         bodies.tell();
         drop(bodies);
         hash(&mut jobs);
-        for job in jobs {
-            // The body may be gone.
-            let _ = job.done.send(job.hashers);
-        }
     }
 }
 
@@ -175,5 +268,56 @@ fn hash(jobs: &mut [Job]) {
             }
         }
         md5::update_all(streams.into_iter());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PIECE: Bytes = Bytes::from_static(&[0; 1 << 20]);
+
+    /// Adds pieces while there is room, and says how many.
+    fn fill(bodies: &mut Bodies, body: u64) -> usize {
+        let add = || bodies.has_room(body).then(|| bodies.add(body, PIECE));
+        std::iter::from_fn(add).count()
+    }
+
+    /// Does what a thread does, and says how many pieces it took at once.
+    fn work(bodies: &mut Bodies) -> Vec<usize> {
+        let mut taken = Vec::new();
+        while bodies.is_due() {
+            let jobs = bodies.take();
+            taken.push(jobs.len());
+            jobs.into_iter().for_each(|job| bodies.finish(job));
+        }
+        taken
+    }
+
+    #[test]
+    fn bursts_are_hashed_side_by_side_and_a_late_body_holds_up_nobody() {
+        let mut bodies = Bodies::new();
+        let [first, second] = [(); 2].map(|()| bodies.join(Vec::new()));
+        bodies.add(first, PIECE);
+        assert_eq!(work(&mut bodies), [1], "it is alone");
+        assert_eq!(fill(&mut bodies, second), 8);
+        assert_eq!(work(&mut bodies), [0; 0]);
+        assert_eq!(fill(&mut bodies, first), 8);
+        assert_eq!(work(&mut bodies), [2; 8]);
+        assert_eq!(fill(&mut bodies, second), 8);
+        let mut hashed = bodies.need(second);
+        assert_eq!(work(&mut bodies), [1; 8]);
+        assert_eq!(hashed.try_recv(), Ok(()));
+    }
+
+    #[test]
+    fn many_bodies_are_one_piece_ahead_and_one_that_leaves_frees_its_share() {
+        let mut bodies = Bodies::new();
+        let all = [(); 6].map(|()| bodies.join(Vec::new()));
+        assert_eq!(all.map(|body| fill(&mut bodies, body)), [8, 8, 8, 8, 1, 1]);
+        let jobs = bodies.take();
+        bodies.leave(all[0]);
+        jobs.into_iter().for_each(|job| bodies.finish(job));
+        assert_eq!([4, 5].map(|number| fill(&mut bodies, all[number])), [8, 3]);
     }
 }
