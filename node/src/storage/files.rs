@@ -11,11 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{
-    FallocateFlags, OFlags, XattrFlags, fallocate, fcntl_getfl, fcntl_setfl, fgetxattr, fsetxattr, fstat, stat, statvfs,
-};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, fgetxattr, fsetxattr, fstat, stat, statvfs};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
+use super::direct::DirectWriter;
 use crate::env::ownership::{follow, follow_folder};
 
 /// What a file is opened for.
@@ -69,9 +68,6 @@ pub(crate) trait Files: Send + Sync {
 /// its page cache; on the virtual machine where this was measured that cost 2.5 ms of processor time, in pieces far less.
 const WRITE_PIECE_BYTES: usize = 256 << 10;
 
-/// Direct IO wants addresses and lengths that are multiples of the disk's sectors, which are at most this large on usual disks.
-const DIRECT_ALIGN_BYTES: usize = 4096;
-
 /// The attribute that holds checksums: with a short name it fits into the inode.
 const SUMS: &str = "user.sums";
 const SUMS_MAX_BYTES: usize = 1 << 10;
@@ -91,7 +87,7 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Writes all of `data` at `offset`.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Writes all of a new file, past the page cache where the file system can. It has to be synced all the same.
-    fn write_uncached(&self, data: &[u8]) -> io::Result<()> {
+    fn write_uncached(&self, data: &[u8], _: &DirectWriter) -> io::Result<()> {
         self.write_at(0, data)
     }
     /// Makes the file `bytes` long, at least; what is new reads as zeros and has room on the disk, so that a later
@@ -258,28 +254,6 @@ impl Files for FilesToLookAt {
 
 pub(super) struct RealFile(pub(super) File);
 
-impl RealFile {
-    /// Writes whole pages to the beginning of the file with `O_DIRECT`.
-    fn write_direct(&self, pages: &[u8]) -> io::Result<()> {
-        let misalignment = |bytes: &[u8]| bytes.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN_BYTES;
-        let mut copy = Vec::new();
-        let pages = if misalignment(pages) == 0 {
-            pages
-        } else {
-            copy.reserve_exact(DIRECT_ALIGN_BYTES + pages.len());
-            let start = misalignment(&copy);
-            copy.resize(start, 0);
-            copy.extend_from_slice(pages);
-            &copy[start..]
-        };
-        let flags = fcntl_getfl(&self.0)?;
-        fcntl_setfl(&self.0, flags | OFlags::DIRECT)?;
-        let written = self.0.write_all_at(pages, 0);
-        fcntl_setfl(&self.0, flags)?;
-        written
-    }
-}
-
 impl FileHandle for RealFile {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let mut data = Vec::with_capacity(bytes);
@@ -320,14 +294,9 @@ impl FileHandle for RealFile {
             .try_for_each(|(at, piece)| self.0.write_all_at(piece, at))
     }
 
-    fn write_uncached(&self, data: &[u8]) -> io::Result<()> {
-        let (pages, rest) = data.split_at(data.len() - data.len() % DIRECT_ALIGN_BYTES);
-        match self.write_direct(pages) {
-            Ok(()) => self.write_at(pages.len() as u64, rest),
-            // The file system has no direct IO, or wants another alignment (open(2), "O_DIRECT").
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => self.write_at(0, data),
-            Err(error) => Err(error),
-        }
+    fn write_uncached(&self, data: &[u8], direct: &DirectWriter) -> io::Result<()> {
+        let written = direct.write(&self.0, data)?;
+        self.write_at(written as u64, &data[written..])
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! the simulation runs on, and a conformance suite that every implementation passes.
 
 pub(crate) mod blocks;
+mod direct;
 mod dirty;
 mod disk_rows;
 pub(crate) mod disks;

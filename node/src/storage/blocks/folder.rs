@@ -27,6 +27,7 @@ use super::folder_syncs::FolderSyncs;
 use super::naming::name_of;
 use super::packing::{Form, Packing};
 use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
+use crate::storage::direct::DirectWriter;
 use crate::storage::files::{Files, OpenFor, is_full, parent, renew_folder};
 use crate::storage::folder::OpenError;
 use cached::Buffers;
@@ -54,6 +55,7 @@ pub(crate) struct BlockFolder {
     /// For what is read of blocks in the page cache.
     buffers: Arc<Buffers>,
     recent: RecentBlocks,
+    direct: DirectWriter,
     /// For names that were never used in this process.
     counter: AtomicU64,
     /// Blocks that could not be read since the last one that could. One bad block that is asked for again and again says
@@ -85,6 +87,7 @@ impl BlockFolder {
             syncs: FolderSyncs::default(),
             buffers: Arc::default(),
             recent: RecentBlocks::default(),
+            direct: DirectWriter::default(),
             counter: AtomicU64::new(0),
             unreadable: Mutex::default(),
             unread: Mutex::default(),
@@ -205,7 +208,7 @@ impl BlockFolder {
         let incoming = self.fresh_path(INCOMING_FOLDER, block.name(), form);
         let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
             match self.recent.bypasses(block.name(), data.len()) {
-                true => file.write_uncached(&data)?,
+                true => file.write_uncached(&data, &self.direct)?,
                 false => file.write_at(0, &data)?,
             }
             // They save readers time, and that is all.

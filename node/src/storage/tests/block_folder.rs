@@ -9,7 +9,7 @@ use super::blocks::block;
 use crate::storage::blocks::folder::BlockFolder;
 use crate::storage::blocks::packing::Packing;
 use crate::storage::disks::rooted::RootedFiles;
-use crate::storage::files::{Files, OpenFor, RealFiles};
+use crate::storage::files::Files;
 use crate::storage::memory::{LOSSES, Loss, SimDisk};
 use crate::storage::{BlockName, BlocksError};
 
@@ -259,23 +259,4 @@ fn folders_that_somebody_removed_are_made_again() {
     std::fs::write(file, b"rotten").unwrap();
     assert!(matches!(folder.get(one.name()), Err(BlocksError::Damaged { .. })));
     assert_eq!(folder.get(one.name()), Ok(None));
-}
-
-#[test]
-fn what_is_written_past_the_page_cache_is_the_same_at_any_address_and_length() {
-    let home = tempfile::tempdir().unwrap();
-    let numbers: Vec<u8> = (0_u32..).flat_map(u32::to_le_bytes).take(2 << 20).collect();
-    let aligned = numbers.as_ptr().addr().wrapping_neg() % 4096;
-    for start in [aligned, aligned + 1, aligned + 512] {
-        for length in [0, 1, 4095, 4096, 4097, 300_000, 1 << 20] {
-            let (path, data) = (
-                home.path().join(format!("{start}-{length}")),
-                &numbers[start..][..length],
-            );
-            let file = RealFiles.open(&path, OpenFor::Create).unwrap();
-            file.write_uncached(data).unwrap();
-            file.sync_data().unwrap();
-            assert!(file.read_at(0, length + 1).unwrap() == data, "{length} from {start}");
-        }
-    }
 }

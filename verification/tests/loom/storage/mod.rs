@@ -1,5 +1,7 @@
 //! The node's row store, all of it, over a disk in memory; and syncs of folders.
 
+#[path = "../../../../node/src/storage/direct.rs"]
+mod direct;
 #[path = "../../../../node/src/storage/dirty.rs"]
 mod dirty;
 #[expect(unused_imports, reason = "the node names what opening it says")]
