@@ -6,19 +6,22 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use memmap2::{Advice, MmapMut};
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::clock::Clock;
 
 const WRITERS: usize = 16;
 const MIB: usize = 1 << 20;
-const PAGE_BYTES: usize = 4096;
+const HUGE_PAGE_BYTES: usize = 2 * MIB;
 
 /// MiB a second that become durable as files of so many MiB: written past the page cache, synced, renamed, and their folder synced.
 pub(super) fn durable_mib_per_s(folder: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
-    let (scratch, mut noise) = (tempfile::tempdir_in(folder)?, vec![0; PAGE_BYTES + MIB]);
+    let (scratch, mut noise) = (tempfile::tempdir_in(folder)?, MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?);
+    // As a node does, where the kernel can: a disk may be much slower from scattered pages.
+    let _ = noise.advise(Advice::HugePage);
     fastrand::fill(&mut noise);
-    let mib = &noise[noise.as_ptr().addr().wrapping_neg() % PAGE_BYTES..][..MIB];
+    let mib = &noise[noise.as_ptr().addr().wrapping_neg() % HUGE_PAGE_BYTES..][..MIB];
     rustix::fs::sync();
     let clock = Clock::start();
     let write = || {
