@@ -1,6 +1,8 @@
 //! What can go wrong in a store, grouped by whose turn it is next.
 
 use crate::checksum::Algorithm;
+use crate::object::Timestamp;
+use crate::object::version::VersionId;
 
 /// The refusal or failure of a store operation.
 ///
@@ -22,6 +24,17 @@ pub enum StoreError {
     /// The object has no annotation of that name.
     #[error("the annotation does not exist")]
     NoSuchAnnotation,
+    /// The key has no version with this ID.
+    #[error("the version does not exist")]
+    NoSuchVersion,
+    /// The addressed version is a delete marker: the one with the requested ID, or else the current one.
+    #[error("the version is a delete marker")]
+    DeleteMarker {
+        /// The ID of the delete marker.
+        version: VersionId,
+        /// When the delete marker was created.
+        modified: Timestamp,
+    },
 
     // The caller asks for something that cannot be.
     /// The caller has created this bucket already.
@@ -62,6 +75,15 @@ pub enum StoreError {
     /// The checksum of the whole object is not the one the request names.
     #[error("the checksum of the object did not match")]
     BadDigest,
+    /// A retention or a legal hold forbids the delete or the change.
+    #[error("the version is protected by Object Lock")]
+    ObjectLocked,
+    /// The versioning state or the Object Lock configuration of the bucket forbids the request.
+    #[error("{0}")]
+    InvalidBucketState(String),
+    /// The version ID is not one that this store could have generated.
+    #[error("the version ID is not valid")]
+    InvalidVersionId,
 
     // The caller lost a race, or may try again.
     /// The condition of the write did not hold at the moment the write was decided. Nothing was written.

@@ -75,20 +75,30 @@ fn next_step(error: &StoreError) -> &'static str {
         | StoreError::InvalidRequest(_)
         | StoreError::BadDigest
         | StoreError::PreconditionFailed
+        | StoreError::NoSuchVersion
+        | StoreError::DeleteMarker { .. }
+        | StoreError::ObjectLocked
+        | StoreError::InvalidBucketState(_)
+        | StoreError::InvalidVersionId
         | StoreError::Body(_) => "",
     }
 }
 
 fn status_of(error: &StoreError) -> StatusCode {
     match error {
-        StoreError::NoSuchBucket | StoreError::NoSuchKey | StoreError::NoSuchUpload | StoreError::NoSuchAnnotation => {
-            StatusCode::NOT_FOUND
-        }
+        StoreError::NoSuchBucket
+        | StoreError::NoSuchKey
+        | StoreError::NoSuchUpload
+        | StoreError::NoSuchAnnotation
+        | StoreError::NoSuchVersion
+        | StoreError::DeleteMarker { .. } => StatusCode::NOT_FOUND,
         StoreError::BucketAlreadyOwnedByYou
         | StoreError::BucketAlreadyExists
         | StoreError::BucketNotEmpty
         | StoreError::PreconditionFailed
         | StoreError::QuotaExceeded(_)
+        | StoreError::ObjectLocked
+        | StoreError::InvalidBucketState(_)
         | StoreError::ConditionalConflict => StatusCode::CONFLICT,
         StoreError::OutcomeUnknown | StoreError::SlowDown | StoreError::Unavailable(_) | StoreError::StorageFull => {
             StatusCode::SERVICE_UNAVAILABLE
@@ -100,6 +110,7 @@ fn status_of(error: &StoreError) -> StatusCode {
         | StoreError::InvalidRequest(_)
         | StoreError::TooManyAnnotations
         | StoreError::BadDigest
+        | StoreError::InvalidVersionId
         | StoreError::Body(_) => StatusCode::BAD_REQUEST,
         StoreError::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }

@@ -5,6 +5,10 @@ use std::borrow::Cow;
 use hyper::StatusCode;
 
 use crate::error::{BodyError, StoreError};
+use crate::object::version::VERSION_ID;
+
+/// The response header that is `true` if the request addressed, created or removed a delete marker.
+pub(crate) const DELETE_MARKER: &str = "x-amz-delete-marker";
 
 /// An error on its way to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +79,7 @@ codes! {
     InvalidArgument, BAD_REQUEST, "The specified argument was not valid.";
     InvalidBucketAclWithObjectOwnership, BAD_REQUEST, "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
     InvalidBucketName, BAD_REQUEST, "The specified bucket is not valid.";
+    InvalidBucketState, CONFLICT, "The request is not valid for the current state of the bucket.";
     InvalidDigest, BAD_REQUEST, "The Content-MD5 or checksum value that you specified is not valid.";
     InvalidEncryptionAlgorithmError, BAD_REQUEST, "The encryption request that you specified is not valid. The valid value is AES256.";
     InvalidPart, BAD_REQUEST, "One or more of the specified parts could not be found. The part might not have been uploaded, or the specified entity tag might not have matched the part's entity tag.";
@@ -111,6 +116,7 @@ codes! {
     NoSuchPublicAccessBlockConfiguration, NOT_FOUND, "The public access block configuration was not found.";
     NoSuchTagSet, NOT_FOUND, "The TagSet does not exist.";
     NoSuchUpload, NOT_FOUND, "The specified multipart upload does not exist. The upload ID might be invalid, or the multipart upload might have been aborted or completed.";
+    NoSuchVersion, NOT_FOUND, "The specified version does not exist.";
     NoSuchWebsiteConfiguration, NOT_FOUND, "The specified bucket does not have a website configuration.";
     NotImplemented, NOT_IMPLEMENTED, "A header or query parameter that you provided implies functionality that is not implemented.";
     NotModified, NOT_MODIFIED, "Not Modified";
@@ -194,6 +200,18 @@ impl From<StoreError> for Fault {
             StoreError::NoSuchKey => Code::NoSuchKey.into(),
             StoreError::NoSuchUpload => Code::NoSuchUpload.into(),
             StoreError::NoSuchAnnotation => Code::NoSuchAnnotation.into(),
+            StoreError::NoSuchVersion => Code::NoSuchVersion.into(),
+            StoreError::DeleteMarker { version, .. } => Fault::new(Code::NoSuchKey)
+                .header(DELETE_MARKER, "true")
+                .header(VERSION_ID, version.as_str()),
+            StoreError::ObjectLocked => Fault::with(
+                Code::AccessDenied,
+                "Access Denied because object protected by object lock.",
+            ),
+            StoreError::InvalidBucketState(text) => Fault::with(Code::InvalidBucketState, text),
+            StoreError::InvalidVersionId => {
+                Fault::with(Code::InvalidArgument, "Invalid version id specified").field("ArgumentName", "versionId")
+            }
             StoreError::TooManyAnnotations => Code::AnnotationLimitExceeded.into(),
             StoreError::BucketAlreadyOwnedByYou => Code::BucketAlreadyOwnedByYou.into(),
             StoreError::BucketAlreadyExists => Code::BucketAlreadyExists.into(),

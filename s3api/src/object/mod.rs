@@ -1,6 +1,8 @@
 //! Objects: their keys, entity tags and metadata.
 
 pub mod condition;
+pub mod lock;
+pub mod version;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;

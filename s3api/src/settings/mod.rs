@@ -11,6 +11,7 @@ pub mod events;
 pub mod exposure;
 pub mod lifecycle;
 pub mod quota;
+pub mod versioning;
 pub(crate) mod website;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::access::Rules;
 use crate::bucket::BucketInfo;
 use crate::object::hex;
 use lifecycle::Lifecycle;
+use versioning::{ObjectLock, Versioning};
 
 /// All documents of a bucket together, in bytes.
 pub const SETTINGS_MAX_BYTES: usize = 384 << 10;
@@ -55,6 +57,10 @@ pub enum Setting {
     Quota,
     /// Which access keys the policy means that it calls by their names.
     PolicyKeys,
+    /// The versioning state.
+    Versioning,
+    /// The Object Lock configuration.
+    ObjectLock,
 }
 
 /// The settings of a bucket, as they were at one moment.
@@ -89,7 +95,7 @@ impl From<Settings> for Stored {
 pub type SettingsChange = BTreeMap<Setting, Option<String>>;
 
 impl Setting {
-    /// All of them.
+    /// The settings other than [`Setting::Versioning`] and [`Setting::ObjectLock`], which can never be removed.
     pub const ALL: [Setting; 12] = [
         Setting::Policy,
         Setting::PublicAccessBlock,
@@ -120,6 +126,8 @@ impl Setting {
             Setting::Notification => "notification",
             Setting::Quota => "quota",
             Setting::PolicyKeys => "policy-keys",
+            Setting::Versioning => "versioning",
+            Setting::ObjectLock => "object-lock",
         }
     }
 }
@@ -171,6 +179,8 @@ impl Settings {
 struct Parsed {
     rules: OnceLock<Rules>,
     lifecycle: OnceLock<Option<Lifecycle>>,
+    versioning: OnceLock<Versioning>,
+    object_lock: OnceLock<Option<ObjectLock>>,
 }
 
 /// A copy may be changed, so it begins without.

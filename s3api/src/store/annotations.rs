@@ -113,6 +113,11 @@ impl AnnotationName {
     }
 }
 
+/// The error of a store that does not implement annotations.
+pub(super) fn unsupported() -> StoreError {
+    StoreError::Unavailable("this store does not support annotations".to_owned())
+}
+
 /// Whether names can have the characters of this text.
 pub(crate) fn has_characters_of_names(text: &str) -> bool {
     text.chars()

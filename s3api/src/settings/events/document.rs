@@ -33,7 +33,7 @@ const QUEUE: Schema = group(
 );
 const FILTER_RULE: Schema = group("FilterRule", &[token("Name"), text("Value")]);
 
-/// What S3 can tell of. Some of it never happens here, for there are no versions, replicas, restores and the like.
+/// The event types of S3. Some never occur here, such as those for replication and for restores from an archive.
 const EVENTS: [&str; 35] = [
     "s3:IntelligentTiering",
     "s3:LifecycleExpiration:*",

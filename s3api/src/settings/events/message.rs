@@ -9,6 +9,7 @@ use super::Event;
 use crate::http::clock::{WallTime, iso};
 use crate::http::uri::encode;
 use crate::object::Metadata;
+use crate::object::version::VersionId;
 
 /// The part of an object's metadata that events carry. Encryption parameters, checksums, tags and ACLs are never included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +50,21 @@ impl Event {
 
     /// Like [`message`](Self::message), with MinIO's `contentType` and `userMetadata` if `metadata` is given.
     pub fn message_with_metadata(&self, rule: &str, region: &str, metadata: Option<&ObjectMetadata>) -> String {
+        self.message_with_version(rule, region, metadata, None)
+    }
+
+    /// Like [`message_with_metadata`](Self::message_with_metadata), with `versionId` if `version` is given.
+    pub fn message_with_version(
+        &self,
+        rule: &str,
+        region: &str,
+        metadata: Option<&ObjectMetadata>,
+        version: Option<&VersionId>,
+    ) -> String {
         let mut object = json!({ "key": coded(&self.key), "sequencer": self.sequencer });
+        if let Some(version) = version {
+            object["versionId"] = Value::from(version.as_str());
+        }
         if let Some(metadata) = metadata {
             object["contentType"] = Value::from(metadata.content_type());
             object["userMetadata"] = metadata.headers();

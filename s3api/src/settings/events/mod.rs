@@ -51,6 +51,18 @@ pub enum Happened {
     /// It lost an annotation.
     #[serde(rename = "ObjectAnnotation:Delete")]
     Unannotated,
+    /// A delete without a version ID created a delete marker.
+    #[serde(rename = "ObjectRemoved:DeleteMarkerCreated")]
+    DeleteMarkerCreated,
+    /// A lifecycle rule created a delete marker.
+    #[serde(rename = "LifecycleExpiration:DeleteMarkerCreated")]
+    ExpirationMarkerCreated,
+    /// A lifecycle rule changed the storage class.
+    #[serde(rename = "LifecycleTransition")]
+    Transitioned,
+    /// The retention of a version changed.
+    #[serde(rename = "ObjectRetention:Put")]
+    RetentionChanged,
 }
 
 /// Something that happened, as it is kept until everybody was told.
@@ -120,6 +132,10 @@ impl Happened {
             Happened::Shared => "ObjectAcl:Put",
             Happened::Annotated => "ObjectAnnotation:Put",
             Happened::Unannotated => "ObjectAnnotation:Delete",
+            Happened::DeleteMarkerCreated => "ObjectRemoved:DeleteMarkerCreated",
+            Happened::ExpirationMarkerCreated => "LifecycleExpiration:DeleteMarkerCreated",
+            Happened::Transitioned => "LifecycleTransition",
+            Happened::RetentionChanged => "ObjectRetention:Put",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Lifecycle rules as AWS writes them: which documents it takes, and what they say.
 
-use super::{DAY_MS, Expiration, Filter, Lifecycle, RULES_MAX, Rule};
+use super::action::VersionActions;
+use super::{DAY_MS, Expiration, Filter, Lifecycle, RULES_MAX, Rule, version_actions};
 use crate::http::fault::{Code, Fault};
 use crate::http::xml::schema::{boolean, choice, group, int, iso_time, long, text, token};
 use crate::http::xml::{self, Element, Schema};
@@ -61,16 +62,26 @@ const AND: Schema = group(
     ],
 );
 
+/// Where a document comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Source {
+    Request,
+    /// Earlier releases stored actions on versions without validating them. If those of a rule are invalid, they are
+    /// skipped, and the rest of the rule still applies.
+    Stored,
+}
+
 /// Validates the body of a request, and returns the document to store, in which every rule has an ID.
 pub(crate) fn accept(document: &[u8]) -> Result<String, Fault> {
-    parse(document).map(|(configuration, _)| configuration.to_document())
+    parse(document, Source::Request).map(|(configuration, _)| configuration.to_document())
 }
 
 /// Returns the document, with generated IDs for rules that have none, and its rules.
-pub(super) fn parse(document: &[u8]) -> Result<(Element, Lifecycle), Fault> {
+pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecycle), Fault> {
     let mut configuration = xml::read(document, &CONFIGURATION)?;
     let generated_id = rule_ids(document);
     let mut rules: Vec<Rule> = Vec::new();
+    let mut actions = Vec::new();
     for (position, rule) in configuration.children_mut("Rule").enumerate() {
         if rule.text("ID").is_none_or(str::is_empty) {
             rule.set_text("ID", generated_id(position));
@@ -82,31 +93,30 @@ pub(super) fn parse(document: &[u8]) -> Result<(Element, Lifecycle), Fault> {
         if rules.iter().any(|other| other.id == id) {
             return Err(argument("Rule ID must be unique. Found same ID for more than one rule"));
         }
-        rules.push(rule_of(
-            id,
-            rule,
-            &format!("LifecycleConfiguration/Rule[{}]", position + 1),
-        )?);
+        let path = format!("LifecycleConfiguration/Rule[{}]", position + 1);
+        let parsed = rule_of(id, rule, &path)?;
+        actions.push(match (version_actions::parse(rule, &parsed, &path), source) {
+            (Err(_), Source::Stored) => VersionActions::default(),
+            (result, _) => result?,
+        });
+        rules.push(parsed);
     }
-    Ok((configuration, Lifecycle { rules }))
+    let lifecycle = Lifecycle {
+        rules,
+        actions,
+        ..Lifecycle::default()
+    };
+    Ok((configuration, lifecycle))
 }
 
 /// `path` locates the rule in error messages.
 fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, Fault> {
-    if rule.has("Transition") {
-        for date in rule
-            .children("Transition")
-            .filter_map(|transition| transition.time("Date"))
-        {
-            midnight(date)?;
-        }
-        let text = "Transition is not implemented, because all storage classes are stored in the same way.";
-        return Err(Fault::with(Code::NotImplemented, text));
-    }
     let expiration = rule.child("Expiration");
-    // Objects have no noncurrent versions here, so such actions have nothing to do. Many programs set them on every bucket.
     let noncurrent_days = days(rule, "NoncurrentVersionExpiration", "NoncurrentDays")?;
-    let has_other_action = expiration.is_some() || noncurrent_days.is_some() || rule.has("NoncurrentVersionTransition");
+    let has_other_action = expiration.is_some()
+        || noncurrent_days.is_some()
+        || rule.has("Transition")
+        || rule.has("NoncurrentVersionTransition");
     let rule = Rule {
         id: id.to_owned(),
         enabled: rule.text("Status") == Some("Enabled"),
@@ -149,7 +159,7 @@ fn expiration_of(rule: &Element, path: &str) -> Result<Option<Expiration>, Fault
     }
 }
 
-fn midnight(date: Timestamp) -> Result<Timestamp, Fault> {
+pub(super) fn midnight(date: Timestamp) -> Result<Timestamp, Fault> {
     match date.ms() % DAY_MS {
         0 => Ok(date),
         _ => Err(argument("'Date' must be at midnight GMT")),
@@ -228,10 +238,10 @@ fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Opti
         .transpose()
 }
 
-fn argument(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
+pub(super) fn argument(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
     Fault::with(Code::InvalidArgument, text)
 }
 
-fn request(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
+pub(super) fn request(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
     Fault::with(Code::InvalidRequest, text)
 }

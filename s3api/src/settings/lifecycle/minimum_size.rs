@@ -1,9 +1,8 @@
 //! The header `x-amz-transition-default-minimum-object-size` of a lifecycle configuration.
-//!
-//! It applies to transitions, so it never changes what a rule does here. Terraform and OpenTofu wait until they read back
-//! the value that they set.
 
 use crate::http::fault::{Code, Fault};
+
+const TRANSITION_MIN_BYTES: u64 = 128 << 10;
 
 /// Follows the stored document if the value is not the default. Older versions ignore the comment, and drop it together
 /// with the rules that they replace.
@@ -34,6 +33,12 @@ impl MinimumSize {
             MinimumSize::AllStorageClasses => "all_storage_classes_128K",
             MinimumSize::VariesByStorageClass => "varies_by_storage_class",
         }
+    }
+
+    /// Whether an object of `size` bytes is large enough for a transition to `class`.
+    pub(super) fn admits(self, size: u64, class: &str) -> bool {
+        let is_archive = matches!(class, "GLACIER" | "DEEP_ARCHIVE");
+        size >= TRANSITION_MIN_BYTES || (self == MinimumSize::VariesByStorageClass && is_archive)
     }
 
     /// The text to store for a document and this value.

@@ -1,12 +1,14 @@
-//! When objects and unfinished uploads end by themselves: what the owner of a bucket has set, and what that means for one
-//! object or upload at one moment.
+//! The lifecycle rules of a bucket, and what they mean for one version or upload at one moment.
 //!
-//! Nothing here deletes. Who carries the rules out asks [`Lifecycle::due`] for each object and upload, and must make sure that
-//! it deletes what it asked about, not what was written since.
+//! Nothing here deletes. A worker calls [`Lifecycle::action`] for each version and [`Lifecycle::due`] for each upload, and
+//! must ensure that it acts on the version that it evaluated, not on one that was written since.
 
+mod action;
 mod document;
 mod minimum_size;
+mod version_actions;
 
+pub use action::{Action, Position, VersionSubject};
 pub(crate) use document::accept;
 pub(crate) use minimum_size::MinimumSize;
 
@@ -22,6 +24,9 @@ pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     rules: Vec<Rule>,
+    /// One entry for each rule.
+    actions: Vec<action::VersionActions>,
+    minimum_size: MinimumSize,
 }
 
 /// One rule. It says what shall end, and when.
@@ -88,7 +93,12 @@ impl Lifecycle {
     /// The rules in a document that [`Setting::Lifecycle`](super::Setting::Lifecycle) keeps. Nothing if this version
     /// does not understand all of it: then nothing may be deleted by it.
     pub fn parse(text: &str) -> Option<Lifecycle> {
-        document::parse(text.as_bytes()).ok().map(|(_, lifecycle)| lifecycle)
+        let (document, minimum_size) = MinimumSize::split(text);
+        let (_, lifecycle) = document::parse(document.as_bytes(), document::Source::Stored).ok()?;
+        Some(Lifecycle {
+            minimum_size,
+            ..lifecycle
+        })
     }
 
     /// The rule by which `subject` has to end, if its time has come. `day_ms` is [`DAY_MS`], but for tests.

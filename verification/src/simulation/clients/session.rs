@@ -386,6 +386,11 @@ impl Session {
             | StoreError::NoSuchUpload
             | StoreError::NoSuchAnnotation
             | StoreError::TooManyAnnotations
+            | StoreError::NoSuchVersion
+            | StoreError::DeleteMarker { .. }
+            | StoreError::ObjectLocked
+            | StoreError::InvalidBucketState(_)
+            | StoreError::InvalidVersionId
             | StoreError::BucketAlreadyOwnedByYou
             | StoreError::BucketAlreadyExists
             | StoreError::BucketNotEmpty

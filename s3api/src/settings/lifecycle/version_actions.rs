@@ -1,0 +1,129 @@
+//! Parses and validates the transitions of a rule, and its actions on noncurrent versions and delete markers.
+
+use super::action::{NoncurrentAge, TRANSITION_CLASSES, VersionActions, coldness};
+use super::document::{argument, midnight, request};
+use super::{Expiration, Rule};
+use crate::http::fault::Fault;
+use crate::http::xml::{self, Element};
+
+const RETAINED_VERSIONS_MAX: usize = 100;
+
+/// `rule` is the part of `element` that is already parsed, and `path` locates it in error messages.
+pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<VersionActions, Fault> {
+    let markers = element.child("Expiration");
+    let markers = markers.and_then(|expiration| expiration.boolean("ExpiredObjectDeleteMarker"));
+    let mut actions = VersionActions {
+        removes_expired_markers: markers == Some(true),
+        ..VersionActions::default()
+    };
+    if actions.removes_expired_markers && !rule.filter.tags.is_empty() {
+        return Err(request("ExpiredObjectDeleteMarker cannot be specified with Tags"));
+    }
+    if let Some(expiration) = element.child("NoncurrentVersionExpiration") {
+        let path = format!("{path}/NoncurrentVersionExpiration");
+        actions.noncurrent_expiration = Some(noncurrent_age(expiration, &path)?);
+    }
+    for transition in element.children("Transition") {
+        let path = format!("{path}/Transition");
+        let limit = match (days(transition, "Days")?, transition.time("Date")) {
+            (Some(days), None) => Expiration::Days(days),
+            (None, Some(date)) => Expiration::From(midnight(date)?),
+            _ => return Err(xml::malformed(&path, "expected exactly one of Days and Date")),
+        };
+        actions.transitions.push((limit, storage_class(transition, &path)?));
+    }
+    for transition in element.children("NoncurrentVersionTransition") {
+        let path = format!("{path}/NoncurrentVersionTransition");
+        let parsed = (noncurrent_age(transition, &path)?, storage_class(transition, &path)?);
+        actions.noncurrent_transitions.push(parsed);
+    }
+    check_current_order(&actions, rule.expiration)?;
+    let days = |age: NoncurrentAge| u64::from(age.days);
+    let transitions = actions.noncurrent_transitions.iter();
+    check_order(
+        transitions.map(|(age, class)| (days(*age), *class)).collect(),
+        actions.noncurrent_expiration.map(days),
+        [
+            "NoncurrentDays",
+            "NoncurrentVersionTransition",
+            "NoncurrentVersionExpiration",
+        ],
+    )?;
+    Ok(actions)
+}
+
+fn check_current_order(actions: &VersionActions, expiration: Option<Expiration>) -> Result<(), Fault> {
+    let limits = || actions.transitions.iter().map(|(limit, _)| *limit).chain(expiration);
+    let has_days = limits().any(|limit| matches!(limit, Expiration::Days(_)));
+    if has_days && limits().any(|limit| matches!(limit, Expiration::From(_))) {
+        let text = "Found mixed 'Date' and 'Days' based Expiration and Transition actions in lifecycle rule";
+        return Err(request(text));
+    }
+    let number = |limit| match limit {
+        Expiration::Days(days) => u64::from(days),
+        Expiration::From(date) => date.ms(),
+    };
+    let transitions = actions.transitions.iter();
+    check_order(
+        transitions.map(|(limit, class)| (number(*limit), *class)).collect(),
+        expiration.map(number),
+        [if has_days { "Days" } else { "Date" }, "Transition", "Expiration"],
+    )
+}
+
+/// Each class must appear once and later than the warmer ones, and the expiration must be last.
+fn check_order(
+    mut transitions: Vec<(u64, &str)>,
+    expiration: Option<u64>,
+    [unit, action, expiration_action]: [&str; 3],
+) -> Result<(), Fault> {
+    transitions.sort_by_key(|(_, class)| coldness(class));
+    for ((earlier, warmer), (later, colder)) in transitions.iter().zip(transitions.iter().skip(1)) {
+        if warmer == colder {
+            return Err(request(format!(
+                "'StorageClass' must be different for '{action}' actions in same 'Rule'"
+            )));
+        }
+        if later <= earlier {
+            return Err(argument(format!(
+                "'{unit}' in the '{action}' action for StorageClass '{colder}' must be greater than '{unit}' in the \
+                 '{action}' action for StorageClass '{warmer}'"
+            )));
+        }
+    }
+    match expiration.zip(transitions.last()) {
+        Some((expiration, (last, _))) if expiration <= *last => Err(argument(format!(
+            "'{unit}' in the {expiration_action} action must be greater than '{unit}' in the {action} action"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, Fault> {
+    let days = days(action, "NoncurrentDays")?.ok_or_else(|| xml::malformed(path, "NoncurrentDays is missing"))?;
+    let retained = usize::try_from(action.integer("NewerNoncurrentVersions").unwrap_or(0)).ok();
+    let retained = retained
+        .filter(|count| *count <= RETAINED_VERSIONS_MAX)
+        .ok_or_else(|| {
+            argument(format!(
+                "'NewerNoncurrentVersions' must be a positive integer of at most {RETAINED_VERSIONS_MAX}"
+            ))
+        })?;
+    Ok(NoncurrentAge { days, retained })
+}
+
+fn days(action: &Element, name: &'static str) -> Result<Option<u32>, Fault> {
+    let days = action.integer(name).map(u32::try_from).transpose();
+    days.map_err(|_| argument(format!("'{name}' in a transition action must be nonnegative")))
+}
+
+fn storage_class(action: &Element, path: &str) -> Result<&'static str, Fault> {
+    let given = action.text("StorageClass");
+    let class = TRANSITION_CLASSES.into_iter().find(|class| Some(*class) == given);
+    class.ok_or_else(|| {
+        xml::malformed(
+            path,
+            format!("StorageClass must be one of {}", TRANSITION_CLASSES.join(", ")),
+        )
+    })
+}

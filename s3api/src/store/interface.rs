@@ -1,0 +1,484 @@
+//! The [`ObjectStore`] trait.
+
+use std::future::ready;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::annotations::{self, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use super::multipart::{Completion, PartInfo};
+use super::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use super::versions::{self, DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan, if_null};
+use super::{CompleteUpload, CopyObject, NewUpload, ObjectReader, Origin, PartPage, PartTarget, PutObject};
+use crate::body::Body;
+use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential, Delegation};
+use crate::encryption::{CustomerKey, KeyRing};
+use crate::error::StoreError;
+use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
+use crate::object::{condition::WriteCondition, lock::LockChange, version::VersionId};
+use crate::settings::{Settings, SettingsChange};
+
+/// A store of buckets and objects. See the [module](super) for what it must guarantee.
+///
+/// The front door has authenticated and authorised every call. Operations on objects take the [`BucketInfo`] that
+/// [`ObjectStore::bucket`] gave out a moment ago, so that nothing is looked up twice; a store may still answer
+/// [`StoreError::NoSuchBucket`] if the bucket has gone since.
+pub trait ObjectStore: KeyRing + 'static {
+    /// An opened object.
+    type Reader: ObjectReader;
+
+    /// The key pair of that name, if there is one.
+    fn credential(&self, key: &AccessKey) -> impl Future<Output = Result<Option<Credential>, StoreError>> + Send;
+
+    /// The keys that people call so. Names are not unique.
+    fn keys_named(&self, _name: &str) -> impl Future<Output = Result<Vec<AccessKey>, StoreError>> + Send {
+        ready(Ok(Vec::new()))
+    }
+
+    /// The name by which the policy of `bucket` knows an access key; `None` if the key has no name there. The owner of another
+    /// bucket must not be able to choose it. Asked for with every request under a policy that uses names.
+    fn key_name(
+        &self,
+        _key: &AccessKey,
+        _bucket: &BucketInfo,
+    ) -> impl Future<Output = Result<Option<String>, StoreError>> + Send {
+        ready(Ok(None))
+    }
+
+    /// The buckets that `caller` owns or was granted something in, ordered by name.
+    fn list_buckets(&self, caller: &AccessKey) -> impl Future<Output = Result<Vec<BucketInfo>, StoreError>> + Send;
+
+    /// One page of [`ObjectStore::list_buckets`].
+    fn list_buckets_page(
+        &self,
+        caller: &AccessKey,
+        scan: &BucketScan,
+    ) -> impl Future<Output = Result<BucketPage, StoreError>> + Send {
+        async move { Ok(scan.page_of(self.list_buckets(caller).await?)) }
+    }
+
+    /// The keys that a name refers to in the policy of `bucket`. Keys that were created for the bucket take precedence.
+    fn keys_named_in(
+        &self,
+        _bucket: &BucketInfo,
+        name: &str,
+    ) -> impl Future<Output = Result<Vec<AccessKey>, StoreError>> + Send {
+        self.keys_named(name)
+    }
+
+    /// The restrictions of an authenticated key, if a bucket owner created it. Called for each request of a key that may not
+    /// create buckets, so a store caches the result with the credential.
+    fn delegation(&self, _key: &AccessKey) -> impl Future<Output = Result<Option<Delegation>, StoreError>> + Send {
+        ready(Ok(None))
+    }
+
+    /// Creates a bucket that belongs to the caller; [`StoreError::BucketAlreadyOwnedByYou`] or
+    /// [`StoreError::BucketAlreadyExists`] if the name is taken.
+    fn create_bucket(
+        &self,
+        origin: &Origin,
+        name: &BucketName,
+    ) -> impl Future<Output = Result<BucketInfo, StoreError>> + Send;
+
+    /// The bucket of that name.
+    fn bucket(&self, name: &BucketName) -> impl Future<Output = Result<BucketInfo, StoreError>> + Send;
+
+    /// Deletes an empty bucket.
+    fn delete_bucket(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// What is set for a bucket. Asked for with every request: a store remembers it for as long as it remembers the bucket.
+    fn settings(&self, _bucket: &BucketInfo) -> impl Future<Output = Result<Arc<Settings>, StoreError>> + Send {
+        ready(Ok(Arc::default()))
+    }
+
+    /// Changes the settings of a bucket atomically, if [`Settings::check_transition`] allows the change.
+    fn change_settings(
+        &self,
+        _origin: &Origin,
+        _bucket: &BucketInfo,
+        _change: SettingsChange,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send {
+        ready(Err(StoreError::Unavailable(
+            "this store does not support bucket settings".to_owned(),
+        )))
+    }
+
+    /// Changes what is kept beside an object ([`Metadata::beside`]). Its bytes, its tag and its time stay.
+    fn change_beside(
+        &self,
+        _origin: &Origin,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _change: BesideChange,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        ready(Err(StoreError::Unavailable(
+            "this store does not support changing object metadata".to_owned(),
+        )))
+    }
+
+    /// Writes a text beside the current version of an object, in place of the one of that name. It is encrypted with
+    /// [`annotations::seal`].
+    fn put_annotation(
+        &self,
+        _origin: &Origin,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _put: PutAnnotation,
+        _text: Body,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        ready(Err(annotations::unsupported()))
+    }
+
+    /// Opens the text of an annotation.
+    fn get_annotation(
+        &self,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _name: &AnnotationName,
+    ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send {
+        ready(Err(annotations::unsupported()))
+    }
+
+    /// Annotations of the current version of an object, in the order of their names.
+    fn list_annotations(
+        &self,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _scan: AnnotationScan,
+    ) -> impl Future<Output = Result<AnnotationPage, StoreError>> + Send {
+        ready(Err(annotations::unsupported()))
+    }
+
+    /// Removes an annotation, if the condition holds of its object. To remove what is not there succeeds.
+    fn delete_annotation(
+        &self,
+        _origin: &Origin,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _name: &AnnotationName,
+        _object: WriteCondition,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send {
+        ready(Err(annotations::unsupported()))
+    }
+
+    /// Writes an object and answers what was written.
+    fn put_object(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        put: PutObject,
+        body: Body,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
+
+    /// Like [`put_object`](Self::put_object), for a browser form upload, which has a different event type.
+    fn post_object(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        put: PutObject,
+        body: Body,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        self.put_object(origin, bucket, key, put, body)
+    }
+
+    /// Opens the current version of an object.
+    fn get_object(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+    ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send;
+
+    /// The current version of an object without its bytes.
+    fn head_object(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
+
+    /// Like [`head_object`](Self::head_object), but includes checksums that are stored encrypted, if the object's key can be
+    /// unwrapped. A wrong or missing customer key is not an error here.
+    fn head_object_with_key(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        _customer_key: Option<&CustomerKey>,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        self.head_object(bucket, key)
+    }
+
+    /// Deletes an object; without a condition, deleting what is not there succeeds. With one, it is judged as for a write
+    /// ([`WriteCondition::holds`]).
+    fn delete_object(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        condition: WriteCondition,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Writes an object with the bytes of `source`. The conditions on the source have been judged on that very version.
+    ///
+    /// A store may reuse what is stored, then the copy has the entity tag and parts of the source; or it may write the
+    /// bytes again (see [`read_whole`]), then it has the tag of an object in one piece.
+    fn copy_object(
+        &self,
+        origin: &Origin,
+        source: Self::Reader,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        copy: CopyObject,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
+
+    /// Begins an upload in parts.
+    fn create_upload(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: NewUpload,
+    ) -> impl Future<Output = Result<UploadId, StoreError>> + Send;
+
+    /// The metadata with which an upload was created, by which policies authorise its parts. It remains available for as long
+    /// as a completion can be repeated.
+    fn upload_metadata(
+        &self,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _upload: &UploadId,
+    ) -> impl Future<Output = Result<Metadata, StoreError>> + Send {
+        ready(Ok(Metadata::default()))
+    }
+
+    /// Stores a part, replacing one of the same number. Prepare the body with
+    /// [`multipart::admit_part`](crate::store::multipart::admit_part) and
+    /// [`multipart::encrypt_part`](crate::store::multipart::encrypt_part).
+    fn put_part(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        target: &PartTarget,
+        body: Body,
+    ) -> impl Future<Output = Result<PartInfo, StoreError>> + Send;
+
+    /// Stores a part with the bytes of `source` in `range`.
+    fn copy_part(
+        &self,
+        origin: &Origin,
+        source: Self::Reader,
+        range: Range<u64>,
+        bucket: &BucketInfo,
+        target: &PartTarget,
+    ) -> impl Future<Output = Result<PartInfo, StoreError>> + Send {
+        async move {
+            let body = Body::from_stream(source.read(range.clone()), range.end - range.start);
+            self.put_part(origin, bucket, target, body).await
+        }
+    }
+
+    /// Makes an object of the parts; [`assemble`](crate::store::multipart::assemble) decides of what. The upload ends.
+    ///
+    /// A repeat, with the same parts and while the object is still the current one, is answered like the first time.
+    fn complete_upload(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+        completion: Completion,
+        condition: WriteCondition,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
+
+    /// Like [`complete_upload`](Self::complete_upload), for stores that need the customer key to decrypt the parts' checksums.
+    fn complete_upload_with_key(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        request: CompleteUpload,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        async move {
+            self.complete_upload(
+                origin,
+                bucket,
+                key,
+                &request.upload,
+                request.completion,
+                request.condition,
+            )
+            .await
+        }
+    }
+
+    /// Ends an upload and drops its parts.
+    fn abort_upload(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// At most `limit` parts of an upload with numbers above `after`.
+    fn list_parts(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+        after: u16,
+        limit: usize,
+    ) -> impl Future<Output = Result<PartPage, StoreError>> + Send;
+
+    /// Like [`list_parts`](Self::list_parts), for stores that need the customer key to decrypt the parts' checksums.
+    fn list_parts_with_key(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+        after: u16,
+        limit: usize,
+        _customer_key: Option<&CustomerKey>,
+    ) -> impl Future<Output = Result<PartPage, StoreError>> + Send {
+        self.list_parts(bucket, key, upload, after, limit)
+    }
+
+    /// Objects in key order.
+    fn scan(&self, bucket: &BucketInfo, scan: Scan) -> impl Future<Output = Result<ObjectPage, StoreError>> + Send;
+
+    /// Unfinished uploads in the order of key and upload id.
+    fn scan_uploads(
+        &self,
+        bucket: &BucketInfo,
+        scan: UploadScan,
+    ) -> impl Future<Output = Result<UploadPage, StoreError>> + Send;
+
+    /// Whether the store implements the methods below, whose defaults only know null versions. If not, the S3 server
+    /// rejects requests to enable versioning or Object Lock.
+    fn supports_versioning(&self) -> bool {
+        false
+    }
+
+    /// Opens one version of an object.
+    fn get_version(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+    ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send {
+        if_null(object, || self.get_object(bucket, object.key))
+    }
+
+    /// Like [`head_object_with_key`](Self::head_object_with_key), for one version.
+    fn head_version(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        key: Option<&CustomerKey>,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        if_null(object, move || self.head_object_with_key(bucket, object.key, key))
+    }
+
+    /// Deletes an object or one version. The lock is checked in the same atomic step.
+    fn delete(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        delete: DeleteObject,
+    ) -> impl Future<Output = Result<Deletion, StoreError>> + Send {
+        versions::delete_null(self, origin, bucket, key, delete)
+    }
+
+    /// Like [`change_beside`](Self::change_beside), for one version.
+    fn change_version_beside(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        change: BesideChange,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        if_null(object, || self.change_beside(origin, bucket, object.key, change))
+    }
+
+    /// Atomically applies [`Lock::changed`](crate::object::lock::Lock::changed) to one version, by default the current one.
+    fn change_lock(
+        &self,
+        _origin: &Origin,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+        _version: Option<&VersionId>,
+        _change: LockChange,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        ready(Err(versions::no_object_lock()))
+    }
+
+    /// Versions and delete markers in key order, and newest first within a key.
+    fn scan_versions(
+        &self,
+        bucket: &BucketInfo,
+        scan: VersionScan,
+    ) -> impl Future<Output = Result<VersionPage, StoreError>> + Send {
+        versions::scan_null(self, bucket, scan)
+    }
+
+    /// Like [`put_annotation`](Self::put_annotation), for one version.
+    fn put_version_annotation(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        put: PutAnnotation,
+        text: Body,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        if_null(object, || self.put_annotation(origin, bucket, object.key, put, text))
+    }
+
+    /// Like [`get_annotation`](Self::get_annotation), for one version.
+    fn get_version_annotation(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        name: &AnnotationName,
+    ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send {
+        if_null(object, || self.get_annotation(bucket, object.key, name))
+    }
+
+    /// Like [`list_annotations`](Self::list_annotations), for one version.
+    fn list_version_annotations(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        scan: AnnotationScan,
+    ) -> impl Future<Output = Result<AnnotationPage, StoreError>> + Send {
+        if_null(object, || self.list_annotations(bucket, object.key, scan))
+    }
+
+    /// Like [`delete_annotation`](Self::delete_annotation), for one version.
+    fn delete_version_annotation(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        name: &AnnotationName,
+        condition: WriteCondition,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send {
+        if_null(object, || {
+            self.delete_annotation(origin, bucket, object.key, name, condition)
+        })
+    }
+
+    /// Writes a new current version with the content, metadata, tags, ACL, annotations and encryption of `object`, without
+    /// copying data or needing its key. It gets only the default retention. `condition` applies to the current version.
+    fn restore_version(
+        &self,
+        _origin: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        condition: WriteCondition,
+    ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
+        versions::restore_null(self, bucket, object, condition)
+    }
+}
