@@ -28,19 +28,29 @@ use crate::operations::value::Cargo;
 pub struct Less;
 
 thread_local! {
-    static LEFT_OUT: Cell<Flaws> = const { Cell::new(0) };
+    static LEFT_OUT: Cell<Flaws> = const { Cell::new(Flaws::NONE) };
 }
 
-/// One bit for each.
-type Flaws = u128;
+/// A set of flaws, with one bit for each. It grows with the specification.
+#[derive(Clone, Copy)]
+struct Flaws([u64; Flaw::ALL.len().div_ceil(64)]);
 
-const fn bit(flaw: Flaw) -> Flaws {
-    1 << flaw as u32
+impl Flaws {
+    const NONE: Flaws = Flaws([0; _]);
+
+    fn with(mut self, flaw: Flaw) -> Flaws {
+        self.0[flaw as usize / 64] |= 1 << (flaw as usize % 64);
+        self
+    }
+
+    fn contains(self, flaw: Flaw) -> bool {
+        self.0[flaw as usize / 64] & 1 << (flaw as usize % 64) != 0
+    }
 }
 
 impl Rules for Less {
     fn lacks(flaw: Flaw) -> bool {
-        LEFT_OUT.get() & bit(flaw) != 0
+        LEFT_OUT.get().contains(flaw)
     }
 }
 
@@ -197,7 +207,7 @@ impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
 
     fn less(&self, flaw: Flaw) -> Arc<dyn Protocol> {
         Arc::new(Run {
-            left_out: self.left_out | bit(flaw),
+            left_out: self.left_out.with(flaw),
             rules: PhantomData::<Less>,
         })
     }
@@ -206,7 +216,7 @@ impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
 /// The rules as they are meant.
 pub fn sound() -> Arc<dyn Protocol> {
     Arc::new(Run {
-        left_out: 0,
+        left_out: Flaws::NONE,
         rules: PhantomData::<Sound>,
     })
 }
