@@ -271,6 +271,28 @@ flaws! {
     NullRowPromisedBelowCurrent,
     /// Retention is evaluated at the earliest clock among a quorum of promises, not at the latest.
     LockUsesLatestClock,
+    /// A replica reports disagreement if the version's lock or payload has changed since it was copied to the current row.
+    StaleCopyUnreported,
+    /// The copy in the current row is stale after any change of the version, even one that restores the copied values.
+    CopyIgnoresRevision,
+    /// A listing includes the null version only if its position is in the window.
+    NullVersionListedOutsideWindow,
+    /// A listing ends where the shortest snapshot of the quorum ends.
+    LongestSnapshotSetsBound,
+    /// A conditional DELETE by ID evaluates its condition in the compare-and-swap that deletes the version.
+    DeletionIgnoresCondition,
+    /// A conditional PUT of the null version obtains promises for that version's row before it evaluates its condition.
+    NullRowNotReserved,
+    /// The proposal of a null version leaves that version's row unchanged.
+    ProposedNullReplacesRow,
+    /// A replica activates a proposed null version only while its current row holds that proposal.
+    NullActivatedAfterCurrentRowMoved,
+    /// Reconciliation settles the null version's row before it replaces a proposed null version in the current row.
+    ProposedNullNotFenced,
+    /// A rejected update of the null version settles the row, because a proposed null version may be on a minority.
+    NullRefusalUnsettled,
+    /// A conditional PUT of the null version starts again only if its chosen proposal can never have been activated.
+    ActivatedNullRepeated,
 }
 
 /// Which guards are left out.

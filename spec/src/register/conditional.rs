@@ -60,6 +60,8 @@ pub struct Conditional<V, C, R> {
     pub(crate) op: OpId,
     pub(crate) change: C,
     pub(crate) until: u64,
+    /// Whether a failed condition settles the value even if a majority holds it, which voids lower ballots on a minority.
+    pub(crate) settles_refusals: bool,
     /// The ballot of the first proposal that was sent.
     first: Option<Stamp>,
     ballot: Stamp,
@@ -101,6 +103,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             op,
             change,
             until,
+            settles_refusals: false,
             first: None,
             ballot: Stamp::ZERO,
             rounds: 0,
@@ -191,6 +194,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     }
 
     fn judge(&mut self, current: Option<Accepted<V>>, floor: Stamp, on_majority: bool) -> ConditionalStep<V> {
+        let is_settled = on_majority && self.first.is_none() && !self.settles_refusals;
         match (self.lineage(current.as_ref(), floor), current) {
             (Lineage::Own, Some(own)) => self.propose(own.under(self.ballot)),
             (Lineage::Replaced, _) => Step::Done(ConditionalOutcome::Unknown),
@@ -205,7 +209,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
                     })
                 }
                 // Without an own proposal about, a value on a majority needs no settling.
-                Decision::Refuse if (on_majority && self.first.is_none()) || R::lacks(Flaw::RefusesUnsettled) => {
+                Decision::Refuse if is_settled || R::lacks(Flaw::RefusesUnsettled) => {
                     Step::Done(ConditionalOutcome::Refused(current))
                 }
                 Decision::Refuse => self.settle(current.as_ref(), floor),

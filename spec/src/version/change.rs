@@ -2,7 +2,7 @@
 
 use super::command::Condition;
 use super::lock::{Bypass, LockChange};
-use super::row::{NewVersion, State, Version, VersionId, ballot_of, version_in};
+use super::row::{Body, NewVersion, State, Version, VersionId, ballot_of, version_in};
 use crate::register::{Accepted, Change, Content, Decision, Value};
 use crate::stamp::Stamp;
 
@@ -11,6 +11,7 @@ use crate::stamp::Stamp;
 pub(super) struct Proposal<P, C> {
     pub(super) new: NewVersion<P>,
     pub(super) condition: C,
+    pub(super) is_null: bool,
     /// The ballot in use, which becomes the creation stamp.
     pub(super) stamp: Stamp,
     /// The state in which replicas create the version's row.
@@ -21,18 +22,22 @@ pub(super) struct Proposal<P, C> {
 
 /// Any other change of one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Update<P> {
-    pub(super) kind: UpdateKind<P>,
+pub(super) struct Update<P, C> {
+    pub(super) kind: UpdateKind<P, C>,
     /// The time at which locks are evaluated.
     pub(super) now_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum UpdateKind<P> {
-    /// Deletes the version unless it is locked. A missing row also becomes a tombstone.
-    Delete(Bypass),
+pub(super) enum UpdateKind<P, C> {
+    /// Deletes the version unless it is locked or the condition fails. A missing row also becomes a tombstone.
+    Delete(Bypass, Option<C>),
     /// Changes the lock of a live object.
     Lock(LockChange),
+    /// Changes the payload of a live object.
+    Amend(C),
+    /// Changes nothing, and leaves a quorum with a promise for the ballot.
+    Reserve,
     /// Makes a pending version live.
     Activate,
     /// Replaces a pending version with a tombstone.
@@ -45,31 +50,53 @@ pub(super) enum UpdateKind<P> {
     Overwrite(Content<Version<P>>),
 }
 
+impl<P, C> UpdateKind<P, C> {
+    /// Whether the update is a client's command, rather than a step of one or a repair.
+    pub(super) fn is_from_client(&self) -> bool {
+        matches!(
+            self,
+            UpdateKind::Delete(..) | UpdateKind::Lock(_) | UpdateKind::Amend(_)
+        )
+    }
+}
+
 impl<P: Value, C: Condition<P>> Change<Version<P>> for Proposal<P, C> {
     fn decide(&self, row: Option<&Accepted<Version<P>>>) -> Decision<Version<P>> {
         let object = version_in(row).and_then(|version| version.body.object());
         if self.is_blocked || !self.condition.holds(object) {
             return Decision::Refuse;
         }
-        let version = self.new.at(VersionId::Stamped(self.stamp), self.stamp, self.state);
+        let id = match self.is_null {
+            true => VersionId::Null,
+            false => VersionId::Stamped(self.stamp),
+        };
+        let version = self.new.at(id, self.stamp, self.state);
         Decision::Write(Content::Value(version))
     }
 }
 
-impl<P: Value> Change<Version<P>> for Update<P> {
+impl<P: Value, C: Condition<P>> Change<Version<P>> for Update<P, C> {
     fn decide(&self, row: Option<&Accepted<Version<P>>>) -> Decision<Version<P>> {
         let live = version_in(row).filter(|version| version.is_live());
         let pending = version_in(row).filter(|version| !version.is_live());
         let content = match &self.kind {
-            UpdateKind::Delete(bypass) => {
+            UpdateKind::Delete(bypass, condition) => {
                 let is_deleted = row.is_some_and(|row| row.content == Content::Tombstone);
-                let is_permitted = live.is_none_or(|version| version.lock.permits_deletion(self.now_ms, *bypass));
+                let is_permitted = live.is_none_or(|version| {
+                    let holds = condition.as_ref().is_none_or(|of| of.holds(version.body.object()));
+                    holds && version.lock.permits_deletion(self.now_ms, *bypass)
+                });
                 (!is_deleted && is_permitted).then_some(Content::Tombstone)
             }
             UpdateKind::Lock(change) => live.filter(|live| live.body.object().is_some()).and_then(|live| {
                 let lock = live.lock.changed(*change, self.now_ms)?;
-                Some(Content::Value(Version { lock, ..live.clone() }))
+                Some(Content::Value(live.revised(live.body.clone(), lock)))
             }),
+            UpdateKind::Amend(change) => live.and_then(|live| {
+                let payload = change.amend(live.body.object()?)?;
+                Some(Content::Value(live.revised(Body::Object(payload), live.lock)))
+            }),
+            UpdateKind::Reserve => None,
             UpdateKind::Activate => pending.map(|version| Content::Value(version.clone().with_state(State::Live))),
             UpdateKind::Abort => pending.map(|_| Content::Tombstone),
             UpdateKind::Retract => row.is_none().then_some(Content::Tombstone),

@@ -1,12 +1,11 @@
 //! The interface between an [`Operation`](super::Operation) and its driver.
 
-use alloc::vec::Vec;
-
 use serde::{Deserialize, Serialize};
 
 use super::lock::{Bypass, LockChange};
 use super::message::{Request, Response};
 use super::row::{NewVersion, Version, VersionId};
+use super::window::{Listed, Window};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{Audience, Fetch};
 use crate::stamp::Stamp;
@@ -15,6 +14,12 @@ use crate::stamp::Stamp;
 pub trait Condition<P>: Clone {
     /// Evaluates the condition. `current` is `None` if the key has no version or its current version is a delete marker.
     fn holds(&self, current: Option<&P>) -> bool;
+
+    /// Returns the payload with which [`Command::Amend`] replaces `payload`, or `None` to reject the change. The result
+    /// must keep the inline body.
+    fn amend(&self, _payload: &P) -> Option<P> {
+        None
+    }
 }
 
 /// An operation on one key, with the outcomes that are specific to it.
@@ -27,17 +32,27 @@ pub enum Command<P, C> {
     /// Adds a version if the condition holds, while versioning is enabled: [`Outcome::Written`] or
     /// [`Outcome::PreconditionFailed`].
     PutIf(NewVersion<P>, C),
-    /// Reads the current version: [`Outcome::Found`]. The lock in the result can be stale.
+    /// Replaces the null version if the condition holds, while versioning is suspended: [`Outcome::Written`] or
+    /// [`Outcome::PreconditionFailed`].
+    PutNullIf(NewVersion<P>, C),
+    /// Reads the current version: [`Outcome::Found`].
     Get(Fetch),
-    /// Reads one version, with its authoritative lock: [`Outcome::Found`].
+    /// Reads one version: [`Outcome::Found`].
     GetVersion(VersionId, Fetch),
-    /// Deletes one version permanently: [`Outcome::Completed`] or [`Outcome::Denied`].
+    /// Deletes one version permanently: [`Outcome::Deleted`] or [`Outcome::Denied`].
     DeleteVersion(VersionId, Bypass),
+    /// As `DeleteVersion`, but finishes with [`Outcome::PreconditionFailed`] if the version exists and the condition does
+    /// not hold for it. The condition is evaluated before the lock.
+    DeleteVersionIf(VersionId, Bypass, C),
     /// Changes the lock of one version: [`Outcome::Completed`], [`Outcome::Denied`] or [`Outcome::NoSuchVersion`].
     ChangeLock(VersionId, LockChange),
-    /// Lists the versions of the key: [`Outcome::Listed`].
-    List,
-    /// Makes the key consistent, which spares the next reader that work after a deletion: [`Outcome::Completed`].
+    /// Replaces the payload of one object with the result of [`Condition::amend`]: [`Outcome::Amended`],
+    /// [`Outcome::NoSuchVersion`], or [`Outcome::PreconditionFailed`] for a rejected change or a delete marker.
+    Amend(VersionId, C),
+    /// Lists the versions in a window: [`Outcome::Listed`].
+    List(Window),
+    /// Repairs the current row, which spares the next reader that work after a deletion or a change:
+    /// [`Outcome::Completed`].
     Reconcile,
     /// Discards a [rejected attempt](super::Operation::rejected_attempts) of a PUT, unless it has reached a quorum:
     /// [`Outcome::Completed`] in either case.
@@ -49,12 +64,16 @@ pub enum Command<P, C> {
 pub enum Outcome<P> {
     /// The version with this creation stamp is live on a quorum.
     Written(Stamp),
-    /// The condition failed on this current version. No version was added.
+    /// The condition failed on this version, which is the current one in the case of a PUT. Nothing changed.
     PreconditionFailed(Option<Version<P>>),
     /// The requested version, which can be a delete marker.
     Found(Option<Version<P>>),
-    /// All versions, newest first and without inline bodies.
-    Listed(Vec<Version<P>>),
+    /// The versions in the window.
+    Listed(Listed<P>),
+    /// The version does not exist any more. This is its head if this operation removed it.
+    Deleted(Option<Version<P>>),
+    /// The head of the version after the change.
+    Amended(Version<P>),
     /// The operation took effect.
     Completed,
     /// The lock of this version forbids the request, or the request tried to lock a delete marker. Nothing changed.
@@ -106,6 +125,9 @@ pub enum Step<P> {
         above: Stamp,
         /// Whether the previous stamp was rejected, in which case the driver should back off first.
         is_retry: bool,
+        /// Whether the stamp may become the creation stamp of the command's version. So may the stamp of
+        /// [`Input::Start`].
+        is_creation: bool,
     },
     /// The operation has finished, and accepts no further input.
     Done(Outcome<P>),

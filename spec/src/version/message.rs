@@ -5,15 +5,17 @@ use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::row::{RowId, Version, VersionId};
+use super::window::Window;
 use crate::register::{self, Accepted, Reply};
+use crate::stamp::Stamp;
 
 /// A request about one key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Request<P> {
     /// A register request for one row.
     Row(RowId, register::Request<Version<P>>),
-    /// Requests a snapshot of all rows of the key.
-    Scan,
+    /// Requests a snapshot of the current row, the null version's row and the stamped rows in the window.
+    Scan(Window),
 }
 
 /// A replica's response. Everything that it reports is durable when it is sent.
@@ -44,8 +46,10 @@ pub enum Response<P> {
 pub struct Snapshot<P> {
     /// The current row.
     pub current: Option<Accepted<Version<P>>>,
-    /// The version rows, including tombstones.
+    /// The null version's row and the stamped rows that were examined, including tombstones.
     pub versions: BTreeMap<VersionId, Accepted<Version<P>>>,
     /// Whether the current row [agrees](super::KeyRows::agrees) with the version rows.
     pub agrees: bool,
+    /// Stamped rows at or below this stamp were not examined. `None` means that the scan reached the oldest row.
+    pub bound: Option<Stamp>,
 }

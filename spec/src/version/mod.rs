@@ -114,12 +114,14 @@ mod operation;
 pub mod reconcile;
 mod replica;
 mod row;
+mod window;
 
 pub use command::{Command, Condition, Input, Outcome, Step};
 pub use message::{Request, Response, Snapshot};
 pub use operation::Operation;
 pub use replica::{KeyRows, Served};
 pub use row::{Body, NewVersion, RowId, State, Version, VersionId};
+pub use window::{Listed, Window};
 
 #[cfg(test)]
 mod tests;

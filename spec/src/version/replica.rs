@@ -4,14 +4,15 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{Request, Response, Snapshot};
-use super::row::{RowId, Version, VersionId, version_in};
+use super::row::{RowId, State, Version, VersionId, version_in};
+use super::window::Window;
 use crate::flaw::{Flaw, Rules};
-use crate::register::{self, Accepted, Cell, Content, Reply, Value};
+use crate::register::{self, Accepted, Cell, Content, OpId, Reply, Value};
 use crate::stamp::Stamp;
 
 /// The rows of one key on one replica.
 ///
-/// Only a scan needs all rows. For any other request, it is enough to load the current row, the null version's row, the
+/// A scan also needs the rows of its window. For every request, it is enough to load the current row, the null version's row, the
 /// row of the version that the request addresses or carries, and the newest stamped row that holds a version. The row
 /// that the current row refers to need not be loaded: if it is not among these, the rows disagree in either case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,13 +60,13 @@ impl<P: Value> KeyRows<P> {
                 }
                 Response::Version { reply, clock_ms }
             }
-            Request::Scan => Response::Scan(self.snapshot::<R>()),
+            Request::Scan(window) => Response::Scan(self.snapshot::<R>(*window, None)),
         };
         Served { response, transaction }
     }
 
-    /// Whether the current row agrees with the version rows: the version that it refers to is live on this replica, and
-    /// no row holds a newer version, whether live or pending. A tombstone agrees if no row holds a version.
+    /// Whether the current row agrees with the version rows: it is an up-to-date copy of a version that is live on this
+    /// replica, and no row holds a newer version, whether live or pending. A tombstone agrees if no row holds a version.
     ///
     /// A missing current row refers to the legacy version, if there is one, but only until the replica promises a ballot
     /// for the current row. The holder of that promise may be about to write on the basis of what it was sent, and only a
@@ -76,7 +77,9 @@ impl<P: Value> KeyRows<P> {
             None => self.implicit_current::<R>(),
         };
         let is_intact = current.is_none_or(|current| match self.version(current.id) {
-            Some(stored) if stored.is_same(current) => stored.is_live() || R::lacks(Flaw::PendingVersionReturned),
+            Some(stored) if current.is_copy_of::<R>(stored) => {
+                stored.is_live() || R::lacks(Flaw::PendingVersionReturned)
+            }
             Some(_) | None => R::lacks(Flaw::DeletedVersionUnreported),
         });
         let is_reported = |version: &Version<P>| match version.is_live() {
@@ -102,12 +105,22 @@ impl<P: Value> KeyRows<P> {
         version_in(self.row(id))
     }
 
-    fn snapshot<R: Rules>(&self) -> Snapshot<P> {
-        let head = |id: &VersionId| Some((*id, self.row(*id)?.head()));
+    /// The response to a scan, for a caller that has not loaded the stamped rows at or below `bound`. The rows that
+    /// [`agrees`](Self::agrees) needs must be present even if they are outside the window.
+    ///
+    /// A caller that cuts the window short must load at least one of its rows, and pass a bound below that row.
+    pub fn snapshot<R: Rules>(&self, window: Window, bound: Option<Stamp>) -> Snapshot<P> {
+        let is_covered = |id: &VersionId| id.stamp().is_some_and(|stamp| window.covers(bound, stamp));
+        let newest_first = self.versions.keys().rev().copied();
+        let mut stamped = newest_first.filter(|id| is_covered(id) && self.row(*id).is_some());
+        let examined = stamped.by_ref().take(window.limit.max(1) as usize);
+        let head = |id: VersionId| Some((id, self.row(id)?.head()));
+        let versions = examined.chain([VersionId::Null]).filter_map(head).collect();
         Snapshot {
             current: self.current.accepted.as_ref().map(Accepted::head),
-            versions: self.versions.keys().filter_map(head).collect(),
+            versions,
             agrees: self.agrees::<R>(),
+            bound: stamped.next().and_then(VersionId::stamp).or(bound),
         }
     }
 
@@ -118,6 +131,16 @@ impl<P: Value> KeyRows<P> {
         request: &RowRequest<P>,
         transaction: &mut Vec<RowId>,
     ) -> Response<P> {
+        if let register::Request::Write(new) = request
+            && let Some(version) = new.content.live().filter(|version| version.is_proposed_null())
+        {
+            let register::Served { reply, changed } = self.activate_null::<R>(floor, new.op, version);
+            if let Some(cell) = changed {
+                self.versions.insert(VersionId::Null, cell);
+                transaction.push(RowId::Version(VersionId::Null));
+            }
+            return self.response(reply, self.agrees::<R>());
+        }
         let register::Served { reply, changed } = self.current.serve::<R>(floor, request);
         if let (Reply::Accept, Some(new)) = (&reply, proposed(request))
             && let Some(version) = new.content.live()
@@ -142,6 +165,18 @@ impl<P: Value> KeyRows<P> {
         self.response(reply, self.agrees::<R>())
     }
 
+    /// Writes a proposed null version to its row, provided that the current row still holds the proposal. Otherwise, a
+    /// listing may already have shown a newer version together with the previous null version.
+    fn activate_null<R: Rules>(&self, floor: Stamp, op: OpId, version: &Version<P>) -> register::Served<Version<P>> {
+        let held = self.current.accepted.as_ref().filter(|held| held.op == op);
+        let is_held = version_in(held).is_some_and(|held| held.is_same(version));
+        if !is_held && !R::lacks(Flaw::NullActivatedAfterCurrentRowMoved) {
+            let seen = self.current.promised;
+            return unchanged(Reply::Nack { seen });
+        }
+        self.create_row::<R>(floor, &version.clone().with_state(State::Live), version.stamp, true)
+    }
+
     fn response(&self, reply: Reply<Version<P>>, agrees: bool) -> Response<P> {
         let null = self.row(VersionId::Null).filter(|_| self.current.accepted.is_none());
         Response::Current {
@@ -160,7 +195,8 @@ impl<P: Value> KeyRows<P> {
         is_first_write: bool,
     ) -> register::Served<Version<P>> {
         // A legacy version has no creation stamp under which its row could be written. Reconciliation repairs the row.
-        if version.is_legacy() {
+        // A proposed null version would replace the previous one before the proposal was chosen.
+        if version.is_legacy() || (version.is_proposed_null() && !R::lacks(Flaw::ProposedNullReplacesRow)) {
             return unchanged(Reply::Accept);
         }
         let mut row = version.initial_row();

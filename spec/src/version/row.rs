@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lock::{DefaultRetention, Lock};
+use crate::flaw::{Flaw, Rules};
 use crate::register::{Accepted, Content, OpId, Value};
 use crate::stamp::Stamp;
 
@@ -55,8 +56,11 @@ pub struct Version<P> {
     pub state: State,
     /// The object or delete marker.
     pub body: Body<P>,
-    /// Retention and legal hold. Only the lock in the version's own row is authoritative.
+    /// Retention and legal hold.
     pub lock: Lock,
+    /// The number of changes to the lock or the payload. It must be stored with the version, because it distinguishes a
+    /// change that restores earlier values from a replica that has missed all changes.
+    pub revision: u32,
 }
 
 /// A version that a client wants to write, and that has no stamp yet.
@@ -68,6 +72,16 @@ pub struct NewVersion<P> {
     pub lock: Lock,
     /// The bucket's default retention, which applies if `lock` has no retention.
     pub default_retention: Option<DefaultRetention>,
+}
+
+impl VersionId {
+    /// The stamp of a version other than the null version.
+    pub fn stamp(self) -> Option<Stamp> {
+        match self {
+            VersionId::Null => None,
+            VersionId::Stamped(stamp) => Some(stamp),
+        }
+    }
 }
 
 impl<P> Body<P> {
@@ -106,6 +120,7 @@ impl<P: Value> NewVersion<P> {
             state,
             body: self.body.clone(),
             lock,
+            revision: 0,
         }
     }
 }
@@ -126,10 +141,33 @@ impl<P: Value> Version<P> {
         self.state == State::Live
     }
 
-    /// Whether both values describe the same version, regardless of state and lock. Legacy versions share a stamp, so
+    /// Whether both values describe the same version, regardless of state and revision. Legacy versions share a stamp, so
     /// their payloads are compared.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.stamp == other.stamp && (!self.is_legacy() || self.head().body == other.head().body)
+    }
+
+    /// Whether this copy in the current row is up to date with the value in the version's row.
+    pub(super) fn is_copy_of<R: Rules>(&self, stored: &Self) -> bool {
+        let is_same_revision = self.revision == stored.revision || R::lacks(Flaw::CopyIgnoresRevision);
+        let is_same_body = || self.body == stored.body || self.head().body == stored.head().body;
+        let is_fresh = is_same_revision && self.lock == stored.lock && is_same_body();
+        self.is_same(stored) && (is_fresh || R::lacks(Flaw::StaleCopyUnreported))
+    }
+
+    /// Whether this value of the current row is a null version that may not be in its row yet.
+    pub(super) fn is_proposed_null(&self) -> bool {
+        self.id == VersionId::Null && !self.is_live()
+    }
+
+    /// The next revision of the version.
+    pub(super) fn revised(&self, body: Body<P>, lock: Lock) -> Self {
+        Version {
+            body,
+            lock,
+            revision: self.revision.wrapping_add(1),
+            ..*self
+        }
     }
 
     pub(super) fn with_state(self, state: State) -> Self {
@@ -182,8 +220,15 @@ pub(super) fn op_id(stamp: Stamp) -> OpId {
     OpId(as_number(stamp).to_be_bytes())
 }
 
-fn predecessor(stamp: Stamp) -> Stamp {
-    let number = as_number(stamp).saturating_sub(1);
+pub(super) fn predecessor(stamp: Stamp) -> Stamp {
+    from_number(as_number(stamp).saturating_sub(1))
+}
+
+pub(super) fn successor(stamp: Stamp) -> Stamp {
+    from_number(as_number(stamp).saturating_add(1))
+}
+
+fn from_number(number: u128) -> Stamp {
     Stamp::new((number >> 64) as u64, number as u64)
 }
 

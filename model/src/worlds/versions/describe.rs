@@ -125,7 +125,12 @@ fn outcome(outcome: &Outcome<Object>) -> String {
         Outcome::Written(written) => format!("wrote v{}", stamp(*written)),
         Outcome::PreconditionFailed(current) => format!("precondition failed on [{}]", list(current.as_slice())),
         Outcome::Found(found) => format!("found [{}]", list(found.as_slice())),
-        Outcome::Listed(versions) => format!("listed [{}]", list(versions)),
+        Outcome::Listed(listed) => {
+            let bound = listed.bound.map(|bound| format!(" above {}", stamp(bound)));
+            format!("listed [{}]{}", list(&listed.versions), bound.unwrap_or_default())
+        }
+        Outcome::Deleted(removed) => format!("deleted [{}]", list(removed.as_slice())),
+        Outcome::Amended(amended) => format!("amended {}", version(amended)),
         Outcome::Denied(locked) => format!("denied by {}", version(locked)),
         Outcome::Completed | Outcome::NoSuchVersion | Outcome::Gated | Outcome::Unknown | Outcome::Unavailable => {
             format!("{outcome:?}")

@@ -94,6 +94,7 @@ fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<
             false => Body::Object(Object(op as u8)),
         },
         lock: Lock::default(),
+        revision: 0,
     };
     let mut add = |stamp: Option<Stamp>, response, op| {
         events.push(Event {
@@ -175,14 +176,15 @@ impl Event<'_> {
             (Kind::Put | Kind::PutMarker | Kind::PutNull | Kind::PutIf(_), _) => return self.insert(key),
             (Kind::Get, _) => Outcome::Found(key.first().cloned()),
             (Kind::GetVersion(_), _) => Outcome::Found(target.map(|at| key[at].clone())),
-            (Kind::List, _) => Outcome::Listed(key.clone()),
+            (Kind::List, _) => Outcome::Listed(version::Listed {
+                versions: key.clone(),
+                current: key.first().map(|current| current.stamp),
+                bound: None,
+            }),
             (Kind::Delete(_, bypass), Some(at)) if key[at].lock.legal_hold || is_retained(key[at].lock, bypass) => {
                 Outcome::Denied(key[at].clone())
             }
-            (Kind::Delete(..), _) => {
-                key.retain(|version| Some(version.id) != self.target);
-                Outcome::Completed
-            }
+            (Kind::Delete(..), _) => Outcome::Deleted(target.map(|at| key.remove(at))),
             (Kind::Lock(_, change), Some(at)) => change_lock(&mut key[at], change),
             (Kind::Lock(..), None) => Outcome::NoSuchVersion,
             (Kind::Retract(_), _) => Outcome::Completed,
@@ -222,5 +224,6 @@ fn change_lock(version: &mut Version<Object>, change: LockChange) -> Outcome<Obj
             version.lock.retention = new;
         }
     }
+    version.revision += 1;
     Outcome::Completed
 }

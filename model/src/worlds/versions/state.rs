@@ -9,6 +9,7 @@ use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::tombstone;
 use trellis_spec::version::{
     Body, Command, Input, KeyRows, NewVersion, Operation, Outcome, Request, Response, RowId, Step, Version, VersionId,
+    Window,
 };
 
 use super::check::Guarantee;
@@ -128,7 +129,7 @@ impl Call {
     pub(super) fn returned(&self) -> &[Version<Object>] {
         match self.outcome() {
             Some(Outcome::Found(version) | Outcome::PreconditionFailed(version)) => version.as_slice(),
-            Some(Outcome::Listed(versions)) => versions,
+            Some(Outcome::Listed(listed)) => &listed.versions,
             _ => &[],
         }
     }
@@ -231,7 +232,7 @@ impl VersionWorld {
             Kind::PutIf(expect) => Command::PutIf(object, expect),
             Kind::Get => Command::Get(Fetch::Full),
             Kind::GetVersion(target) => Command::GetVersion(state.resolve(target)?, Fetch::Full),
-            Kind::List => Command::List,
+            Kind::List => Command::List(Window::newest(100)),
             Kind::Delete(target, bypass) => Command::DeleteVersion(state.resolve(target)?, bypass),
             Kind::Lock(target, change) => Command::ChangeLock(state.resolve(target)?, change),
             Kind::Retract(writer) => Command::Retract(state.calls.get(writer)?.rejected?),
@@ -318,7 +319,7 @@ impl VersionWorld {
             machine: Operation::new(command, replica_sets(false), OpId([op as u8 + 1; 16]), u64::MAX),
             issuer,
             round: 0,
-            request: Arc::new(Request::Scan),
+            request: Arc::new(Request::Scan(Window::newest(1))),
             outstanding: 0,
             has_new_view: false,
         }));

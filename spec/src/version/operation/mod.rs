@@ -3,6 +3,7 @@
 //! An operation is a sequence of phases. Each phase is a scan, or one attempt of the register protocol on one row. This
 //! file routes events to the attempt in progress, and the submodules decide which phase follows.
 
+mod null;
 mod read;
 mod repair;
 mod update;
@@ -12,6 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::read::ReadGoal;
+use self::repair::Scope;
 use super::change::{Proposal, Update, UpdateKind};
 use super::command::{Command, Condition, Input, Outcome, Step};
 use super::message::{Request, Response, Snapshot};
@@ -22,6 +24,9 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{self, Accepted, Attempt, Conditional, ConditionalOutcome, OpId, Read, Reply, Value, Write};
 use crate::stamp::Stamp;
+
+/// The number of stamped rows in the first scan for the newest live version.
+const FIRST_WINDOW: u32 = 8;
 
 /// One operation in flight on its coordinator. It is driven through [`Machine::on`], and can be dropped at any time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,20 +40,27 @@ pub struct Operation<P, C, R> {
     round: u32,
     /// The number by which the attempt in progress knows the current round.
     attempt_round: Option<u32>,
-    phase: Phase<P, R>,
+    phase: Phase<P, C, R>,
     evidence: Evidence<P>,
     /// A conditional PUT's attempt on the current row. It outlives reconciliation, because it must recognise its own
     /// earlier proposals.
     proposal: Option<Conditional<Version<P>, Proposal<P, C>, R>>,
     /// Whether that attempt has succeeded, so that only the version's row remains to be made live.
     is_chosen: bool,
+    /// The creation stamp of a null version whose proposal was chosen, and whose activation has started.
+    chosen_null: Option<Stamp>,
+    first_window: u32,
+    /// The rows of the next scan.
+    scope: Scope,
+    /// The version that each proposed deletion removes if it is chosen, by the proposal's base.
+    removed: BTreeMap<Option<Stamp>, Option<Version<P>>>,
     /// The repairs that remain before the next scan.
     repairs: Vec<Repair<P>>,
     rejected: Vec<Stamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Phase<P, R> {
+enum Phase<P, C, R> {
     /// Waiting for a stamp with which to start or restart the command.
     Starting,
     /// Writing a version with this creation stamp to the current row.
@@ -57,10 +69,12 @@ enum Phase<P, R> {
     Proposing,
     /// Writing the live value of a pending version under its creation stamp.
     Activating(Version<P>, Write<Version<P>, R>),
+    /// Writing a chosen null version to its row.
+    ActivatingNull(Write<Version<P>, R>),
     Reading(RowId, ReadGoal<P>, Read<Version<P>, R>),
     /// Waiting for the first ballot of an update.
-    StartingUpdate(RowId, UpdateKind<P>),
-    Updating(RowId, Conditional<Version<P>, Update<P>, R>),
+    StartingUpdate(RowId, UpdateKind<P, C>),
+    Updating(RowId, Conditional<Version<P>, Update<P, C>, R>),
     Scanning(BTreeMap<NodeId, Snapshot<P>>),
 }
 
@@ -75,11 +89,14 @@ struct Evidence<P> {
     null: Option<Accepted<Version<P>>>,
     /// The time at which locks are evaluated.
     clock_ms: Option<u64>,
+    /// The head of the newest value among the promises for a version row.
+    newest: Option<Accepted<Version<P>>>,
     /// The replicas that hold the version that is being retracted.
     holders: BTreeSet<NodeId>,
 }
 
 type AttemptInput<P> = register::Input<Version<P>>;
+type WriteStep<P> = register::Step<Version<P>, register::WriteOutcome>;
 
 impl<P> Default for Evidence<P> {
     fn default() -> Self {
@@ -88,6 +105,7 @@ impl<P> Default for Evidence<P> {
             ballots: BTreeSet::new(),
             null: None,
             clock_ms: None,
+            newest: None,
             holders: BTreeSet::new(),
         }
     }
@@ -109,9 +127,20 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             evidence: Evidence::default(),
             proposal: None,
             is_chosen: false,
+            chosen_null: None,
+            first_window: FIRST_WINDOW,
+            scope: Scope::Initial,
+            removed: BTreeMap::new(),
             repairs: Vec::new(),
             rejected: Vec::new(),
         }
+    }
+
+    /// Sets the number of stamped rows in the first scan for the newest live version. Further scans grow from it.
+    #[must_use]
+    pub fn with_window(mut self, limit: u32) -> Self {
+        self.first_window = limit.max(1);
+        self
     }
 
     /// The stamps of the attempts that a [`Command::Put`] has abandoned. The driver should run [`Command::Retract`] for
@@ -124,26 +153,39 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         match self.command.clone() {
             Command::Put(new) => self.put(&new, false),
             Command::PutNull(new) => self.put(&new, true),
-            Command::PutIf(new, condition) => self.propose(new, condition),
+            Command::PutIf(..) => self.propose(),
+            Command::PutNullIf(..) => self.reserve_null(),
             Command::Get(fetch) => self.read(RowId::Current, fetch, ReadGoal::Current),
             Command::GetVersion(VersionId::Null, _) if !R::lacks(Flaw::NullVersionReadAlone) => self.scan(),
             Command::GetVersion(id, fetch) => self.read(RowId::Version(id), fetch, ReadGoal::Version),
-            Command::DeleteVersion(id, bypass) => self.update(RowId::Version(id), UpdateKind::Delete(bypass)),
+            Command::DeleteVersion(id, bypass) => self.update(RowId::Version(id), UpdateKind::Delete(bypass, None)),
+            Command::DeleteVersionIf(id, bypass, condition) => {
+                let condition = (!R::lacks(Flaw::DeletionIgnoresCondition)).then_some(condition);
+                self.update(RowId::Version(id), UpdateKind::Delete(bypass, condition))
+            }
+            Command::Amend(id, change) => self.update(RowId::Version(id), UpdateKind::Amend(change)),
             Command::ChangeLock(id, change) => self.update(RowId::Version(id), UpdateKind::Lock(change)),
-            Command::List | Command::Reconcile => self.scan(),
+            Command::List(_) | Command::Reconcile => self.scan(),
             Command::Retract(stamp) => self.retract(stamp),
         }
+    }
+
+    /// Starts the command again under a fresh stamp.
+    fn restart(&mut self) -> Step<P> {
+        self.enter(Phase::Starting);
+        self.need_stamp(Stamp::ZERO, false)
     }
 
     fn on_stamp(&mut self, stamp: Stamp) -> Step<P> {
         self.stamp = stamp;
         match &self.phase {
             Phase::Starting | Phase::Writing(..) => self.start(),
+            Phase::Proposing if matches!(self.command, Command::PutNullIf(..)) => self.reserve_null(),
             Phase::StartingUpdate(row, kind) => self.update(*row, kind.clone()),
             // `Again` would begin with a read, whose replies neither fence other writers nor count for the lock's clock.
             Phase::Updating(..) => self.drive(register::Input::Start(stamp)),
             Phase::Proposing | Phase::Reading(..) => self.drive(register::Input::Again(stamp)),
-            Phase::Activating(..) | Phase::Scanning(_) => Step::Wait,
+            Phase::Activating(..) | Phase::ActivatingNull(_) | Phase::Scanning(_) => Step::Wait,
         }
     }
 
@@ -192,6 +234,10 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 let (version, step) = (version.clone(), write.on(input));
                 self.on_activation_step(version, step)
             }
+            Phase::ActivatingNull(write) => {
+                let step = write.on(input);
+                self.on_null_activation_step(step)
+            }
             Phase::Reading(row, _, read) => {
                 let (row, step) = (*row, read.on(input));
                 self.forward(row, step, Self::on_read)
@@ -199,6 +245,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             Phase::Updating(row, update) => {
                 update.change.now_ms = self.evidence.clock_ms.unwrap_or(0);
                 let (row, step) = (*row, update.on(input));
+                self.record_removal(&step);
                 self.forward(row, step, Self::on_updated)
             }
         }
@@ -226,7 +273,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         }
     }
 
-    fn enter(&mut self, phase: Phase<P, R>) {
+    fn enter(&mut self, phase: Phase<P, C, R>) {
         (self.phase, self.attempt_round) = (phase, None);
     }
 
@@ -243,13 +290,22 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         Step::NeedStamp {
             above: above.max(self.stamp),
             is_retry,
+            is_creation: match &self.phase {
+                Phase::Starting | Phase::Writing(..) | Phase::Proposing => true,
+                Phase::Updating(_, update) => matches!(update.change.kind, UpdateKind::Reserve),
+                Phase::Activating(..)
+                | Phase::ActivatingNull(_)
+                | Phase::Reading(..)
+                | Phase::StartingUpdate(..)
+                | Phase::Scanning(_) => false,
+            },
         }
     }
 
     fn outcome_at_deadline(&self) -> Outcome<P> {
         let has_proposed = match (&self.command, &self.phase) {
             (Command::Put(_) | Command::PutNull(_), _) => true,
-            (Command::DeleteVersion(..) | Command::ChangeLock(..), Phase::Updating(_, update)) => {
+            (_, Phase::Updating(_, update)) if update.change.kind.is_from_client() => {
                 update.on_deadline() == ConditionalOutcome::Unknown
             }
             _ => (self.proposal.as_ref()).is_some_and(|proposal| proposal.on_deadline() == ConditionalOutcome::Unknown),
@@ -272,7 +328,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Machine<Input<P>> for Operation<P, C, 
             Input::Timeout => self.drive(register::Input::Patience),
             Input::View(sets) => {
                 self.sets = sets.clone();
-                if matches!(self.phase, Phase::Scanning(_)) {
+                // The promises on which the activation of a null version rests are void in a new view.
+                if matches!(self.phase, Phase::Scanning(_) | Phase::ActivatingNull(_)) {
                     return self.scan();
                 }
                 self.drive(register::Input::View(sets))

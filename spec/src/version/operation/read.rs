@@ -30,6 +30,13 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.drive(register::Input::Start(self.stamp))
     }
 
+    /// Settles a row under a fresh stamp that is greater than `above`. A read that is given a new stamp does just that.
+    pub(super) fn settle(&mut self, row: RowId, above: Stamp) -> Step<P> {
+        let read = Read::new(self.sets.clone(), Fetch::Full);
+        self.enter(Phase::Reading(row, ReadGoal::Repair, read));
+        self.need_stamp(above, false)
+    }
+
     pub(super) fn on_read(&mut self, outcome: ReadOutcome<Version<P>>) -> Step<P> {
         let row = match outcome {
             ReadOutcome::Found(row) => row,
@@ -52,7 +59,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 Some(chosen) => self.activate(chosen),
                 None => self.next_repair(),
             },
-            ReadGoal::Body(head) => match version.filter(|whole| whole.is_same(&head)) {
+            ReadGoal::Body(head) => match version.filter(|whole| head.is_copy_of::<R>(whole)) {
                 Some(whole) => found(Some(whole)),
                 None => self.scan(),
             },

@@ -12,8 +12,24 @@ use crate::stamp::Stamp;
 use crate::version::change::UpdateKind;
 use crate::version::command::{Command, Condition, Outcome, Step};
 use crate::version::message::{Request, Snapshot};
-use crate::version::reconcile::{Plan, Repair, plan};
-use crate::version::row::{RowId, Version};
+use crate::version::reconcile::{Plan, Repair, plan, plan_newest};
+use crate::version::row::{RowId, State, Version, VersionId, ballot_of, version_in};
+use crate::version::window::{Listed, Window};
+
+/// The factor by which the search for the newest live version grows its window, and the limit of that growth.
+const WINDOW_GROWTH: u32 = 8;
+const WINDOW_MAX: u32 = 1000;
+
+/// The rows that a scan requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Scope {
+    /// The window of a listing, or for any other command the newest rows.
+    Initial,
+    /// The newest rows, because a listing needs the current row to be repaired.
+    Newest,
+    /// This window. No row above it held a live version while the current row had this ballot.
+    Older(Window, Stamp),
+}
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn scan(&mut self) -> Step<P> {
@@ -22,7 +38,22 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         Step::Send {
             round: self.round,
             audience: Audience::All,
-            request: Request::Scan,
+            request: Request::Scan(self.window()),
+        }
+    }
+
+    /// The window of the command, if it is the subject of the next scan.
+    fn listing_window(&self) -> Option<Window> {
+        match (&self.command, self.scope) {
+            (Command::List(window), Scope::Initial) => Some(*window),
+            _ => None,
+        }
+    }
+
+    fn window(&self) -> Window {
+        match self.scope {
+            Scope::Older(window, _) => window,
+            Scope::Initial | Scope::Newest => self.listing_window().unwrap_or(Window::newest(self.first_window)),
         }
     }
 
@@ -42,18 +73,44 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             return Step::Wait;
         }
         let snapshots: Vec<Snapshot<P>> = core::mem::take(snapshots).into_values().collect();
-        match plan::<P, R>(&snapshots) {
-            Plan::Consistent(versions) => self.on_consistent(versions),
+        let ballots = snapshots.iter().map(|snapshot| ballot_of(snapshot.current.as_ref()));
+        let current = ballots.max().unwrap_or_default();
+        let plan = match self.listing_window() {
+            Some(window) => plan::<P, R>(&snapshots, window),
+            None => plan_newest::<P, R>(&snapshots, self.window()),
+        };
+        match plan {
+            Plan::Consistent(listed) => self.on_consistent(listed, &snapshots[0]),
+            Plan::Repair(_) if matches!(self.scope, Scope::Older(_, seen) if seen != current) => {
+                self.search(None, current)
+            }
             Plan::Repair(repairs) => {
+                if let [Repair::Search(bound)] = repairs[..] {
+                    return self.search(bound, current);
+                }
+                // After a repair of the current row, any disagreement that remains can stem from a newer row.
+                if let [Repair::Read(RowId::Current) | Repair::SetCurrent { .. }] = repairs[..] {
+                    self.scope = Scope::Initial;
+                }
                 self.repairs = repairs;
                 self.next_repair()
             }
         }
     }
 
+    /// Searches for the newest live version at or below `bound`, or among the newest rows.
+    fn search(&mut self, bound: Option<Stamp>, current: Stamp) -> Step<P> {
+        let limit = self.window().limit.saturating_mul(WINDOW_GROWTH).min(WINDOW_MAX);
+        self.scope = bound.map_or(Scope::Newest, |bound| {
+            Scope::Older(Window::at_or_below(bound, limit), current)
+        });
+        self.scan()
+    }
+
     pub(super) fn next_repair(&mut self) -> Step<P> {
         match self.repairs.pop() {
-            None => self.scan(),
+            None | Some(Repair::Search(_)) => self.scan(),
+            Some(Repair::FenceNull(above)) => self.settle(RowId::Version(VersionId::Null), above),
             Some(Repair::Read(row)) => self.read(row, Fetch::Full, ReadGoal::Repair),
             Some(Repair::Confirm(version)) => self.read(RowId::Current, Fetch::Full, ReadGoal::Confirm(version)),
             Some(Repair::Abort { id, above }) => self.update_above(above, RowId::Version(id), UpdateKind::Abort),
@@ -76,22 +133,32 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.update_above(above, RowId::Current, UpdateKind::SetCurrent(expected, newest))
     }
 
-    fn on_consistent(&mut self, versions: Vec<Version<P>>) -> Step<P> {
-        let (version, fetch) = match self.command {
-            Command::Get(fetch) => (versions.into_iter().next(), fetch),
-            Command::GetVersion(id, fetch) => (versions.into_iter().find(|version| version.id == id), fetch),
-            Command::List => return Step::Done(Outcome::Listed(versions)),
+    /// Continues the command. `snapshot` is that of any replica of the quorum.
+    fn on_consistent(&mut self, listed: Listed<P>, snapshot: &Snapshot<P>) -> Step<P> {
+        let is_listing = self.listing_window().is_some();
+        self.scope = Scope::Initial;
+        let null = snapshot.versions.get(&VersionId::Null);
+        let (row, fetch) = match self.command {
+            Command::Get(fetch) => (snapshot.current.as_ref().or(null), fetch),
+            // Any other version is read from its row, without a scan.
+            Command::GetVersion(_, fetch) => (null, fetch),
+            Command::List(_) if is_listing => return Step::Done(Outcome::Listed(listed)),
+            Command::List(_) => return self.scan(),
             Command::Reconcile => return Step::Done(Outcome::Completed),
             Command::Put(_)
             | Command::PutNull(_)
             | Command::PutIf(..)
+            | Command::PutNullIf(..)
             | Command::DeleteVersion(..)
+            | Command::DeleteVersionIf(..)
             | Command::ChangeLock(..)
+            | Command::Amend(..)
             | Command::Retract(_) => {
-                self.enter(Phase::Starting);
-                return self.need_stamp(Stamp::ZERO, false);
+                self.discard_void_null(null);
+                return self.restart();
             }
         };
+        let version = version_in(row).map(|version| version.clone().with_state(State::Live));
         match version {
             Some(head) if fetch == Fetch::Full && !head.is_whole() => {
                 self.read(RowId::Version(head.id), fetch, ReadGoal::Body(head))

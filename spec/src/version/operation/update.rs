@@ -7,20 +7,24 @@ use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Content, 
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
 use crate::version::command::{Command, Condition, Outcome, Step};
-use crate::version::row::{RowId, Version, VersionId, op_id, version_in};
+use crate::version::row::{RowId, Version, VersionId, ballot_of, op_id, version_in};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Starts an update under the most recent stamp, which must be unused. Each update has a separate operation ID, so
     /// that it does not mistake the result of an earlier one for its own proposal.
-    pub(super) fn update(&mut self, row: RowId, kind: UpdateKind<P>) -> Step<P> {
+    pub(super) fn update(&mut self, row: RowId, kind: UpdateKind<P, C>) -> Step<P> {
+        // A conditional PUT that is ordered before this update may have activated its null version on a minority.
+        let is_null = row == RowId::Version(VersionId::Null);
+        let settles_refusals = is_null && kind.is_from_client() && !R::lacks(Flaw::NullRefusalUnsettled);
         let change = Update { kind, now_ms: 0 };
-        let update = Conditional::new(self.sets.clone(), op_id(self.stamp), change, u64::MAX);
+        let mut update = Conditional::new(self.sets.clone(), op_id(self.stamp), change, u64::MAX);
+        update.settles_refusals = settles_refusals;
         self.enter(Phase::Updating(row, update));
         self.drive(register::Input::Start(self.stamp))
     }
 
     /// Starts an update under a fresh stamp that is greater than `above`.
-    pub(super) fn update_above(&mut self, above: Stamp, row: RowId, kind: UpdateKind<P>) -> Step<P> {
+    pub(super) fn update_above(&mut self, above: Stamp, row: RowId, kind: UpdateKind<P, C>) -> Step<P> {
         self.enter(Phase::StartingUpdate(row, kind));
         self.need_stamp(above, false)
     }
@@ -33,7 +37,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.update_above(attempt, RowId::Version(VersionId::Stamped(attempt)), kind)
     }
 
-    /// Records the clock of a promise for a version row. Returns a step if the promise must be withheld from the attempt.
+    /// Records the clock and the value of a promise for a version row. Returns a step if the promise must be withheld from the attempt.
     ///
     /// A retraction needs a quorum of promises that do not report the version. It discards the others as if they had been
     /// lost, because the attempt would settle the version that they report, and so make it permanent.
@@ -48,8 +52,11 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             true => known_ms.max(clock_ms),
             false => known_ms.min(clock_ms),
         });
+        if ballot_of(row) > ballot_of(self.evidence.newest.as_ref()) {
+            self.evidence.newest = row.map(Accepted::head);
+        }
         let is_retraction =
-            matches!(&self.phase, Phase::Updating(_, update) if update.change.kind == UpdateKind::Retract);
+            matches!(&self.phase, Phase::Updating(_, update) if matches!(update.change.kind, UpdateKind::Retract));
         if !is_retraction || version_in(row).is_none() {
             return None;
         }
@@ -64,25 +71,53 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         })
     }
 
+    /// Records the version that a deletion would remove, if `step` is a new proposal of one.
+    pub(super) fn record_removal<O>(&mut self, step: &register::Step<Version<P>, O>) {
+        let old = self.evidence.newest.as_ref();
+        if matches!(self.command, Command::DeleteVersion(..) | Command::DeleteVersionIf(..))
+            && let register::Step::Ask(ask) = step
+            && let register::Request::Accept(new) = &ask.request
+            && old.is_none_or(|old| old.op != new.op)
+        {
+            self.removed.insert(new.base, live_head(old));
+        }
+    }
+
     pub(super) fn on_updated(&mut self, outcome: ConditionalOutcome<Version<P>>) -> Step<P> {
-        let live = |row: Option<&Accepted<Version<P>>>| version_in(row).filter(|row| row.is_live()).map(Value::head);
-        Step::Done(match (&self.command, outcome) {
-            (_, ConditionalOutcome::Gated) => Outcome::Gated,
-            (Command::DeleteVersion(..), ConditionalOutcome::Refused(row)) => {
-                live(row.as_ref()).map_or(Outcome::Completed, Outcome::Denied)
+        let Phase::Updating(_, update) = &self.phase else {
+            return Step::Wait;
+        };
+        let kind = &update.change.kind;
+        let is_final = kind.is_from_client() || matches!(self.command, Command::Retract(_));
+        let (row, is_written) = match outcome {
+            ConditionalOutcome::Written(row) => (Some(row), true),
+            ConditionalOutcome::Refused(row) => (row, false),
+            ConditionalOutcome::Gated => return Step::Done(Outcome::Gated),
+            ConditionalOutcome::Unknown | ConditionalOutcome::Unreached if is_final => {
+                return Step::Done(Outcome::Unknown);
             }
-            (Command::ChangeLock(..), ConditionalOutcome::Refused(row)) => {
-                live(row.as_ref()).map_or(Outcome::NoSuchVersion, Outcome::Denied)
+            ConditionalOutcome::Unknown | ConditionalOutcome::Unreached => return self.on_activated(None),
+        };
+        Step::Done(match (kind, live_head(row.as_ref())) {
+            (UpdateKind::Reserve, _) => return self.on_null_reserved(row.as_ref()),
+            // Any other update activates the command's version or reconciles the key.
+            (_, live) if !is_final => return self.on_activated(live.map(|version| version.stamp)),
+            (UpdateKind::Delete(..), None) => {
+                let own = row.filter(|_| is_written);
+                Outcome::Deleted(own.and_then(|own| self.removed.remove(&own.base)?))
             }
-            (Command::DeleteVersion(..) | Command::ChangeLock(..), ConditionalOutcome::Written(_))
-            | (Command::Retract(_), ConditionalOutcome::Written(_) | ConditionalOutcome::Refused(_)) => {
-                Outcome::Completed
+            (UpdateKind::Delete(_, Some(condition)), Some(version)) if !condition.holds(version.body.object()) => {
+                Outcome::PreconditionFailed(Some(version))
             }
-            (Command::DeleteVersion(..) | Command::ChangeLock(..) | Command::Retract(_), _) => Outcome::Unknown,
-            // Any other command runs updates only to activate its version or to reconcile the key.
-            (_, ConditionalOutcome::Written(row)) => return self.on_activated(live(Some(&row)).map(|row| row.stamp)),
-            (_, ConditionalOutcome::Refused(row)) => return self.on_activated(live(row.as_ref()).map(|row| row.stamp)),
-            (_, ConditionalOutcome::Unknown | ConditionalOutcome::Unreached) => return self.on_activated(None),
+            (UpdateKind::Delete(..) | UpdateKind::Lock(_), Some(version)) if !is_written => Outcome::Denied(version),
+            (UpdateKind::Lock(_) | UpdateKind::Amend(_), None) => Outcome::NoSuchVersion,
+            (UpdateKind::Amend(_), Some(version)) if is_written => Outcome::Amended(version),
+            (UpdateKind::Amend(_), version) => Outcome::PreconditionFailed(version),
+            _ => Outcome::Completed,
         })
     }
+}
+
+fn live_head<P: Value>(row: Option<&Accepted<Version<P>>>) -> Option<Version<P>> {
+    version_in(row).filter(|version| version.is_live()).map(Value::head)
 }

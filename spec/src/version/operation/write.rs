@@ -1,15 +1,13 @@
 //! Unconditional and conditional PUTs.
 
-use super::{AttemptInput, Operation, Phase};
+use super::{AttemptInput, Operation, Phase, WriteStep};
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
 use crate::register::{self, Attempt, Conditional, ConditionalOutcome, Content, Value, Write, WriteMode, WriteOutcome};
 use crate::stamp::Stamp;
 use crate::version::change::{Proposal, UpdateKind};
-use crate::version::command::{Condition, Outcome, Step};
+use crate::version::command::{Command, Condition, Outcome, Step};
 use crate::version::row::{NewVersion, RowId, State, Version, VersionId, op_id, version_in};
-
-type WriteStep<P> = register::Step<Version<P>, WriteOutcome>;
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Starts an attempt of an unconditional PUT. Each attempt writes a new version, because a version that kept the stamp
@@ -45,10 +43,14 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     }
 
     /// Starts a conditional PUT, or resumes it after reconciliation.
-    pub(super) fn propose(&mut self, new: NewVersion<P>, condition: C) -> Step<P> {
+    pub(super) fn propose(&mut self) -> Step<P> {
+        let (Command::PutIf(new, condition) | Command::PutNullIf(new, condition)) = self.command.clone() else {
+            return Step::Wait;
+        };
         let change = Proposal {
             new,
             condition,
+            is_null: matches!(self.command, Command::PutNullIf(..)),
             stamp: self.stamp,
             state: match R::lacks(Flaw::ProposedVersionIsLive) {
                 true => State::Live,
@@ -73,13 +75,19 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             || (self.evidence.ballots.len() > 1 && !R::lacks(Flaw::ConditionOnMinority))
             || version_in(self.evidence.null.as_ref()).is_some();
         (proposal.change.stamp, proposal.change.is_blocked) = (self.stamp, is_blocked);
+        let is_first = proposal.on_deadline() == ConditionalOutcome::Unreached;
         let step = proposal.on(input);
         let is_refusal = match &step {
             register::Step::Ask(ask) => matches!(&ask.request, register::Request::Accept(new) if new.op != self.op),
             register::Step::Done(outcome) => matches!(outcome, ConditionalOutcome::Refused(_)),
             register::Step::Wait | register::Step::Again { .. } => false,
         };
-        if is_blocked && is_refusal {
+        // An earlier request with the same operation ID wrote the current row, but its version may have been deleted.
+        let is_inherited = is_first && proposal.on_deadline() == ConditionalOutcome::Unknown;
+        if is_blocked && is_inherited {
+            self.proposal = None;
+        }
+        if is_blocked && (is_refusal || is_inherited) {
             return self.scan();
         }
         self.forward(RowId::Current, step, Self::on_proposed)
@@ -88,6 +96,9 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     fn on_proposed(&mut self, outcome: ConditionalOutcome<Version<P>>) -> Step<P> {
         Step::Done(match outcome {
             ConditionalOutcome::Written(row) => match row.content {
+                Content::Value(version) if version.id == VersionId::Null => {
+                    return self.activate_null(version.with_state(State::Pending));
+                }
                 Content::Value(version) => {
                     self.is_chosen = true;
                     return self.activate(version);

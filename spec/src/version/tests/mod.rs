@@ -3,11 +3,15 @@
 mod lock;
 mod operation;
 mod replica;
+mod update;
+mod window;
 
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{Body, Command, Condition, Input, KeyRows, NewVersion, Operation, Outcome, Step, Version};
+use super::{
+    Body, Command, Condition, Input, KeyRows, NewVersion, Operation, Outcome, Request, Response, Step, Version,
+};
 use crate::flaw::Sound;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
@@ -20,7 +24,8 @@ struct Object {
     has_body: bool,
 }
 
-/// The condition that the current object has this name, or that there is none.
+/// The condition that the current object has this name, or that there is none. As a change, it renames an
+/// object that has another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Expect(Option<&'static str>);
 
@@ -31,7 +36,15 @@ struct Cluster {
     reachable: Vec<usize>,
     /// The clock of the next coordinator.
     clock_us: u64,
-    operations: u8,
+    operations: u32,
+    /// The operation ID of all commands, as if they were retries of one request.
+    op: Option<OpId>,
+    /// The requests of later rounds are lost.
+    rounds_max: u32,
+    /// The first replica returns at most this number of stamped rows per scan.
+    scan_rows_max: u32,
+    /// The stamps that the last operation was given as possible creation stamps.
+    creation_stamps: Vec<Stamp>,
     /// The round trips of the last operation.
     rounds: u32,
     /// The rejected attempts of the last operation.
@@ -55,6 +68,11 @@ impl Condition<Object> for Expect {
     fn holds(&self, current: Option<&Object>) -> bool {
         current.map(|object| object.name) == self.0
     }
+
+    fn amend(&self, payload: &Object) -> Option<Object> {
+        let name = self.0.filter(|name| *name != payload.name)?;
+        Some(Object { name, ..*payload })
+    }
 }
 
 fn object(name: &'static str) -> Object {
@@ -77,9 +95,22 @@ impl Cluster {
             reachable: vec![0, 1, 2],
             clock_us: 1000,
             operations: 0,
+            op: None,
+            rounds_max: u32::MAX,
+            scan_rows_max: u32::MAX,
+            creation_stamps: Vec::new(),
             rounds: 0,
             rejected: Vec::new(),
         }
+    }
+
+    fn serve(&mut self, at: usize, mut request: Request<Object>) -> Response<Object> {
+        if let (0, Request::Scan(window)) = (at, &mut request) {
+            window.limit = window.limit.min(self.scan_rows_max);
+        }
+        self.replicas[at]
+            .serve::<Sound>(Stamp::ZERO, self.clocks_ms[at], &request)
+            .response
     }
 
     /// Runs a command. If it is still waiting after a straggler timeout, its deadline passes.
@@ -87,11 +118,14 @@ impl Cluster {
         self.operations += 1;
         self.clock_us += 100;
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
-        let mut operation = Operation::<_, _, Sound>::new(command, sets, OpId([self.operations; 16]), u64::MAX);
+        let op = self.op.unwrap_or(OpId(u128::from(self.operations).to_le_bytes()));
+        let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX);
         let mut issuer = Issuer::new(Incarnation(2 * u64::from(self.operations)));
-        let mut step = operation.on(Input::Start(issuer.issue(self.clock_us, Stamp::ZERO)));
+        self.creation_stamps = vec![issuer.issue(self.clock_us, Stamp::ZERO)];
+        let mut step = operation.on(Input::Start(self.creation_stamps[0]));
         loop {
             step = match step {
+                Step::Send { round, .. } if round > self.rounds_max => operation.on(Input::Deadline),
                 Step::Send {
                     round,
                     audience,
@@ -100,18 +134,22 @@ impl Cluster {
                     assert!(round < 50, "the operation makes no progress");
                     self.rounds = round;
                     let mut next = Step::Wait;
-                    for &at in &self.reachable {
+                    for at in self.reachable.clone() {
                         let from = NodeId(at as u64);
                         if audience == Audience::All || audience == Audience::One(from) {
-                            let served = self.replicas[at].serve::<Sound>(Stamp::ZERO, self.clocks_ms[at], &request);
+                            let response = self.serve(at, request.clone());
                             if next == Step::Wait {
-                                next = operation.on(Input::Response(round, from, served.response));
+                                next = operation.on(Input::Response(round, from, response));
                             }
                         }
                     }
                     next
                 }
-                Step::NeedStamp { above, .. } => operation.on(Input::Stamp(issuer.issue(self.clock_us, above))),
+                Step::NeedStamp { above, is_creation, .. } => {
+                    let stamp = issuer.issue(self.clock_us, above);
+                    self.creation_stamps.extend(is_creation.then_some(stamp));
+                    operation.on(Input::Stamp(stamp))
+                }
                 Step::Wait => match operation.on(Input::Timeout) {
                     Step::Wait => operation.on(Input::Deadline),
                     step @ (Step::Send { .. } | Step::NeedStamp { .. } | Step::Done(_)) => step,

@@ -5,10 +5,10 @@ use super::{Cluster, Expect, Object, name, new, object};
 use crate::register::{Accepted, Cell, Content, Fetch, OpId};
 use crate::stamp::Stamp;
 use crate::version::lock::{Bypass, LockChange, Mode, Retention};
-use crate::version::{Body, Command, NewVersion, Outcome, Version, VersionId};
+use crate::version::{Body, Command, NewVersion, Outcome, Version, VersionId, Window};
 
 impl Cluster {
-    fn with_legacy_object() -> Self {
+    pub(super) fn with_legacy_object() -> Self {
         let mut cluster = Cluster::new();
         let promised = Stamp::new(1, 1);
         for replica in &mut cluster.replicas {
@@ -23,15 +23,16 @@ impl Cluster {
         cluster
     }
 
-    fn write(&mut self, command: Command<Object, Expect>) -> VersionId {
+    pub(super) fn write(&mut self, command: Command<Object, Expect>) -> VersionId {
         let Outcome::Written(stamp) = self.run(command) else {
             panic!("the write was not acknowledged");
         };
+        assert!(self.op.is_some() || self.creation_stamps.contains(&stamp));
         VersionId::Stamped(stamp)
     }
 
     /// Runs a read, and checks that an object is returned with its body.
-    fn read(&mut self, command: Command<Object, Expect>) -> Option<&'static str> {
+    pub(super) fn read(&mut self, command: Command<Object, Expect>) -> Option<&'static str> {
         let Outcome::Found(version) = self.run(command) else {
             panic!("the read failed");
         };
@@ -40,18 +41,18 @@ impl Cluster {
         Some(name(&version))
     }
 
-    fn get(&mut self) -> Option<&'static str> {
+    pub(super) fn get(&mut self) -> Option<&'static str> {
         self.read(Command::Get(Fetch::Full))
     }
 
-    fn list(&mut self) -> Vec<&'static str> {
-        let Outcome::Listed(versions) = self.run(Command::List) else {
+    pub(super) fn list(&mut self) -> Vec<&'static str> {
+        let Outcome::Listed(listed) = self.run(Command::List(Window::newest(100))) else {
             panic!("the listing failed");
         };
-        versions.iter().map(name).collect()
+        listed.versions.iter().map(name).collect()
     }
 
-    fn delete(&mut self, id: VersionId) -> Outcome<Object> {
+    pub(super) fn delete(&mut self, id: VersionId) -> Outcome<Object> {
         self.run(Command::DeleteVersion(id, Bypass::None))
     }
 }
@@ -70,7 +71,9 @@ fn uncontended_operations_take_the_documented_round_trips() {
     let by_id = cluster.read(Command::GetVersion(first, Fetch::Full));
     assert_eq!((by_id, cluster.rounds), (Some("a"), 1));
     assert_eq!((cluster.list(), cluster.rounds), (vec!["b", "a"], 1));
-    assert_eq!((cluster.delete(first), cluster.rounds), (Outcome::Completed, 2));
+    assert!(matches!(cluster.delete(first), Outcome::Deleted(Some(removed)) if name(&removed) == "a"));
+    assert_eq!(cluster.rounds, 2);
+    assert_eq!(cluster.delete(first), Outcome::Deleted(None));
     assert_eq!((cluster.get(), cluster.rounds), (Some("b"), 1));
 }
 
@@ -147,7 +150,7 @@ fn retention_expires_only_when_every_clock_of_the_quorum_has_passed_it() {
         assert!(matches!(cluster.delete(id), Outcome::Denied(version) if version.lock.retention == retention));
     }
     cluster.clocks_ms = [100, 100, 99];
-    assert_eq!(cluster.delete(id), Outcome::Completed);
+    assert!(matches!(cluster.delete(id), Outcome::Deleted(Some(_))));
     assert_eq!(cluster.run(lock()), Outcome::NoSuchVersion);
 }
 
@@ -161,6 +164,63 @@ fn without_a_quorum_only_a_sent_value_makes_the_outcome_unknown() {
         cluster.run(Command::PutIf(new("b"), Expect(Some("a")))),
         Outcome::Unavailable
     );
-    assert_eq!(cluster.run(Command::List), Outcome::Unavailable);
+    assert_eq!(cluster.run(Command::List(Window::newest(100))), Outcome::Unavailable);
     assert_eq!(cluster.run(Command::Put(new("c"))), Outcome::Unknown);
+}
+
+#[test]
+fn only_stamps_that_can_create_a_version_are_marked() {
+    let mut cluster = Cluster::new();
+    cluster.write(Command::Put(new("a")));
+    let deleted = cluster.write(Command::Put(new("b")));
+    cluster.delete(deleted);
+    cluster.write(Command::PutIf(new("c"), Expect(Some("a"))));
+    assert_eq!(
+        cluster.creation_stamps.len(),
+        2,
+        "the stamp of the repair is not among them"
+    );
+}
+
+#[test]
+fn conditional_suspended_put_replaces_the_null_version_only_if_the_condition_holds() {
+    let mut cluster = Cluster::with_legacy_object();
+    let failed = cluster.run(Command::PutNullIf(new("a"), Expect(None)));
+    assert!(matches!(failed, Outcome::PreconditionFailed(Some(current)) if name(&current) == "legacy"));
+    cluster.write(Command::Put(new("b")));
+    cluster.write(Command::PutNullIf(new("c"), Expect(Some("b"))));
+    assert_eq!(cluster.rounds, 4);
+    assert_eq!((cluster.get(), cluster.rounds), (Some("c"), 1));
+    assert_eq!(cluster.list(), ["c", "b"]);
+}
+
+#[test]
+fn null_version_that_was_chosen_but_not_activated_leaves_the_previous_one() {
+    let mut cluster = Cluster::new();
+    cluster.write(Command::PutNull(new("a")));
+    cluster.rounds_max = 3;
+    assert_eq!(
+        cluster.run(Command::PutNullIf(new("b"), Expect(Some("a")))),
+        Outcome::Unknown
+    );
+    cluster.rounds_max = u32::MAX;
+    assert_eq!(cluster.get(), Some("a"));
+    assert_eq!(cluster.list(), ["a"]);
+}
+
+#[test]
+fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
+    for (put, is_null) in [(Command::PutIf as fn(_, _) -> _, false), (Command::PutNullIf, true)] {
+        let mut cluster = Cluster::new();
+        cluster.op = Some(OpId([7; 16]));
+        let first = cluster.write(put(new("a"), Expect(None)));
+        assert_eq!(cluster.write(put(new("a"), Expect(None))), first);
+        assert_eq!(cluster.list(), ["a"]);
+
+        cluster.delete(if is_null { VersionId::Null } else { first });
+        let second = cluster.write(put(new("a"), Expect(None)));
+        assert!(second > first);
+        assert_eq!(cluster.list(), ["a"]);
+        assert_eq!(cluster.read(Command::GetVersion(first, Fetch::Full)), None);
+    }
 }

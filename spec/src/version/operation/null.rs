@@ -1,0 +1,78 @@
+//! The conditional PUT of the null version, which is a compare-and-swap on two registers under one ballot.
+//!
+//! 1. *Reserve*: a quorum promises the ballot for the null version's row, so that the version that is about to be
+//!    replaced can no longer change under a lower ballot.
+//! 2. *Propose*: as for any conditional PUT, except that the replicas leave the null version's row as it is.
+//! 3. *Activate*: once the proposal is chosen, replicas whose current row still holds it write the null version's row.
+//!
+//! Only the writer activates. A reader that finds the proposal settles the null version's row instead, which either
+//! completes the activation or prevents it. In the latter case, the writer starts again.
+
+use super::{Operation, Phase, WriteStep};
+use crate::flaw::{Flaw, Rules};
+use crate::register::{self, Accepted, Content, Value, Write, WriteMode, WriteOutcome};
+use crate::stamp::Stamp;
+use crate::version::change::UpdateKind;
+use crate::version::command::{Condition, Outcome, Step};
+use crate::version::row::{RowId, Version, VersionId, ballot_of};
+
+impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
+    pub(super) fn reserve_null(&mut self) -> Step<P> {
+        match R::lacks(Flaw::NullRowNotReserved) {
+            true => self.propose(),
+            false => self.update(RowId::Version(VersionId::Null), UpdateKind::Reserve),
+        }
+    }
+
+    /// Continues after a quorum has promised the ballot and holds `row`. If the row had to be settled first, that used up
+    /// the ballot.
+    pub(super) fn on_null_reserved(&mut self, row: Option<&Accepted<Version<P>>>) -> Step<P> {
+        match ballot_of(row) < self.stamp {
+            true => self.propose(),
+            false => self.restart(),
+        }
+    }
+
+    /// Sends the chosen proposal again as a `Write`, which a replica treats as its activation.
+    pub(super) fn activate_null(&mut self, version: Version<P>) -> Step<P> {
+        let stamp = version.stamp;
+        let write = Write::new(
+            WriteMode::Available,
+            self.sets.clone(),
+            self.op,
+            Content::Value(version),
+            u64::MAX,
+        );
+        self.chosen_null = Some(stamp);
+        self.enter(Phase::ActivatingNull(write));
+        self.drive(register::Input::Start(stamp))
+    }
+
+    pub(super) fn on_null_activation_step(&mut self, step: WriteStep<P>) -> Step<P> {
+        if matches!(step, register::Step::Again { .. }) {
+            return self.scan();
+        }
+        self.forward(RowId::Current, step, |_, outcome| {
+            Step::Done(match outcome {
+                WriteOutcome::Written(stamp) => Outcome::Written(stamp),
+                WriteOutcome::Gated => Outcome::Gated,
+                WriteOutcome::Unknown => Outcome::Unknown,
+            })
+        })
+    }
+
+    /// Discards the chosen proposal if `row`, which a quorum holds, shows that it never was and never will be activated:
+    /// the row has a higher ballot, and a value that precedes the proposal.
+    pub(super) fn discard_void_null(&mut self, row: Option<&Accepted<Version<P>>>) {
+        let is_void = |(stamp, row): (Stamp, &Accepted<Version<P>>)| {
+            let precedes = match &row.content {
+                Content::Value(version) => version.stamp < stamp,
+                Content::Tombstone => row.base.is_some_and(|base| base < stamp),
+            };
+            (row.ballot > stamp && precedes) || R::lacks(Flaw::ActivatedNullRepeated)
+        };
+        if self.chosen_null.zip(row).is_some_and(is_void) {
+            (self.proposal, self.chosen_null) = (None, None);
+        }
+    }
+}
