@@ -271,6 +271,10 @@ flaws! {
     NullRowPromisedBelowCurrent,
     /// Retention is evaluated at the earliest clock among a quorum of promises, not at the latest.
     LockUsesLatestClock,
+    /// The current row can be settled on a replica that cannot create the row of its version.
+    SettleNeedsVersionRow,
+    /// A conditional PUT that finds its own earlier proposal reconciles the key before it activates that version.
+    SettledProposalActivated,
     /// A replica reports disagreement if the version's lock or payload has changed since it was copied to the current row.
     StaleCopyUnreported,
     /// The copy in the current row is stale after any change of the version, even one that restores the copied values.

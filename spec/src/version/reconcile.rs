@@ -5,8 +5,7 @@
 //! Otherwise, the coordinator applies the repairs that [`plan`] returns and scans again. Every repair is an ordinary
 //! register operation, so reconciliation needs no lock, and can be repeated, run concurrently or abandoned at any point.
 //!
-//! Version rows are repaired first, because they are the source of truth, and because a replica rejects a value for the
-//! current row if it cannot create that value's version row.
+//! Version rows are repaired first, because they are the source of truth.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;

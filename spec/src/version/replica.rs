@@ -124,7 +124,7 @@ impl<P: Value> KeyRows<P> {
         }
     }
 
-    /// Serves the current row. It accepts a version only together with the version's row.
+    /// Serves the current row. It accepts a new version only together with the version's row.
     fn serve_current<R: Rules>(
         &mut self,
         floor: Stamp,
@@ -147,8 +147,10 @@ impl<P: Value> KeyRows<P> {
         {
             let is_first_write = matches!(request, register::Request::Write(_));
             let row = self.create_row::<R>(floor, version, new.ballot, is_first_write);
-            if row.reply != Reply::Accept && !R::lacks(Flaw::CurrentRowAcceptedAlone) {
-                // A higher ballot for the current row does not help, so a reader has to reconcile the key.
+            // No PUT is acknowledged under a later ballot, so the replica can accept it and report disagreement. Otherwise,
+            // a new owner could not settle a current row before it had copied a version from below its floor.
+            let is_settled = !is_first_write && new.ballot > version.stamp && !R::lacks(Flaw::SettleNeedsVersionRow);
+            if row.reply != Reply::Accept && !is_settled && !R::lacks(Flaw::CurrentRowAcceptedAlone) {
                 return self.response(row.reply, false);
             }
             if let Some(cell) = row.changed {

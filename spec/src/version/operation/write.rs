@@ -76,18 +76,24 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             || version_in(self.evidence.null.as_ref()).is_some();
         (proposal.change.stamp, proposal.change.is_blocked) = (self.stamp, is_blocked);
         let is_first = proposal.on_deadline() == ConditionalOutcome::Unreached;
-        let step = proposal.on(input);
-        let is_refusal = match &step {
-            register::Step::Ask(ask) => matches!(&ask.request, register::Request::Accept(new) if new.op != self.op),
+        let (is_null, step) = (proposal.change.is_null, proposal.on(input));
+        let needs_agreement = match &step {
+            register::Step::Ask(ask) => match &ask.request {
+                register::Request::Accept(new) if new.op != self.op => true,
+                // An earlier proposal may have been settled without its row, or its version may have been deleted since.
+                // The activation of a null version checks both on each replica.
+                register::Request::Accept(_) => is_first || !(is_null || R::lacks(Flaw::SettledProposalActivated)),
+                register::Request::Read(_)
+                | register::Request::Write(_)
+                | register::Request::WriteBack(_)
+                | register::Request::Prepare { .. } => false,
+            },
             register::Step::Done(outcome) => matches!(outcome, ConditionalOutcome::Refused(_)),
             register::Step::Wait | register::Step::Again { .. } => false,
         };
-        // An earlier request with the same operation ID wrote the current row, but its version may have been deleted.
-        let is_inherited = is_first && proposal.on_deadline() == ConditionalOutcome::Unknown;
-        if is_blocked && is_inherited {
-            self.proposal = None;
-        }
-        if is_blocked && (is_refusal || is_inherited) {
+        if is_blocked && needs_agreement {
+            // If this request has sent no proposal, any that it found is that of an earlier request with the same ID.
+            self.proposal.take_if(|_| is_first);
             return self.scan();
         }
         self.forward(RowId::Current, step, Self::on_proposed)

@@ -95,7 +95,8 @@ fn settling_the_current_row_does_not_restore_a_deleted_version() {
     let mut purged = KeyRows::default();
     let served = purged.serve::<Sound>(stamp(6), 0, &settled);
     assert!(matches!(served.response, Response::Current { agrees: false, .. }));
-    assert_eq!(purged, KeyRows::default());
+    assert_eq!(served.transaction, [RowId::Current]);
+    assert!(purged.versions.is_empty());
 }
 
 #[test]
