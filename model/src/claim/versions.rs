@@ -18,6 +18,8 @@ const ORDERED: Setup = Setup {
     crashes: false,
     purges: false,
     changes_view: false,
+    syncs: false,
+    cuts_scans: false,
     has_fast_clock: false,
     legacy_replicas: 0,
     only: None,

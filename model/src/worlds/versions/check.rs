@@ -6,6 +6,7 @@ use trellis_spec::version::lock::{Bypass, LockChange, Mode};
 use trellis_spec::version::{Outcome, RowId, Version, VersionId};
 
 use super::history::{Listings, is_linearizable};
+use super::layout::View;
 use super::script::{Kind, NOW_MS, Object};
 use super::state::{Call, State};
 use super::{REPLICAS, VersionWorld};
@@ -23,6 +24,8 @@ pub enum Guarantee {
     AtomicListing,
     /// V5: a version with an acknowledged lock is live on every quorum, unless a client lifts or bypasses the lock.
     Locked,
+    /// V2: a new owner can settle any row of the key, regardless of the rows that it has obtained so far.
+    Syncable,
 }
 
 impl Guarantee {
@@ -34,6 +37,7 @@ impl Guarantee {
             Guarantee::Ordered => "acknowledged versions are in real-time order",
             Guarantee::AtomicListing => "listings are linearizable",
             Guarantee::Locked => "locked versions are not deleted",
+            Guarantee::Syncable => "a new owner can settle every row",
         }
     }
 }
@@ -44,6 +48,8 @@ impl VersionWorld {
         let holds = |guarantee| match guarantee {
             Guarantee::Locked => self.keeps_locked_versions(state),
             Guarantee::Durable => self.keeps_known_versions(state),
+            // The step that settles a row reports this violation.
+            Guarantee::Syncable => true,
             Guarantee::Ordered => !has_new_response || is_ordered(state),
             Guarantee::Linearizable => !has_new_response || is_linearizable(self, state, Listings::Ignored),
             Guarantee::AtomicListing => !has_new_response || is_linearizable(self, state, Listings::Checked),
@@ -71,7 +77,7 @@ impl VersionWorld {
         let is_kept = |id: VersionId, stamp: Stamp| {
             let may_remove = |(kind, call): (Kind, &Call)| {
                 let replaces = id == VersionId::Null && call.attempts.iter().any(|attempt| *attempt > stamp);
-                (matches!(kind, Kind::Delete(..)) && call.target == Some(id)) || (kind == Kind::PutNull && replaces)
+                (matches!(kind, Kind::Delete(..)) && call.target == Some(id)) || (kind.writes_null() && replaces)
             };
             self.started(state).any(may_remove) || is_on_every_quorum(state, id, |stored| stored.stamp == stamp)
         };
@@ -105,7 +111,7 @@ impl VersionWorld {
 
 /// The ID of the version that an operation of this kind writes under a stamp.
 pub(super) fn version_id(kind: Kind, stamp: Stamp) -> VersionId {
-    match kind == Kind::PutNull {
+    match kind.writes_null() {
         true => VersionId::Null,
         false => VersionId::Stamped(stamp),
     }
@@ -114,7 +120,7 @@ pub(super) fn version_id(kind: Kind, stamp: Stamp) -> VersionId {
 fn bypasses(kind: Kind) -> bool {
     matches!(
         kind,
-        Kind::Delete(_, Bypass::Governance) | Kind::Lock(_, LockChange::Retention(_, Bypass::Governance))
+        Kind::Delete(_, Bypass::Governance, _) | Kind::Lock(_, LockChange::Retention(_, Bypass::Governance))
     )
 }
 
@@ -122,13 +128,14 @@ fn is_ordered(state: &State) -> bool {
     state.calls.iter().all(|later| {
         let earlier = (0..state.calls.len()).filter(|op| later.after & 1 << op != 0);
         let newest = earlier.filter_map(|op| state.calls[op].acknowledged()).max();
-        later.acknowledged().is_none_or(|stamp| Some(stamp) > newest)
+        later.created().is_none_or(|stamp| Some(stamp) > newest)
     })
 }
 
 /// Whether the newest value of a version's row in every majority is a live version that satisfies `is_expected`.
 fn is_on_every_quorum(state: &State, id: VersionId, is_expected: impl Fn(&Version<Object>) -> bool) -> bool {
-    let row = |replica: usize| state.replicas[replica].cell(RowId::Version(id))?.accepted.as_ref();
+    let replicas = &state.replicas[usize::from(state.transition.view == View::New)..];
+    let row = |replica: usize| replicas[replica].cell(RowId::Version(id))?.accepted.as_ref();
     (0..REPLICAS).all(|excluded| {
         let quorum = (0..REPLICAS).filter(|replica| *replica != excluded);
         let newest: Option<&Accepted<_>> = quorum.filter_map(row).max_by_key(|row| row.ballot);

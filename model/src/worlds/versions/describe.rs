@@ -48,6 +48,14 @@ impl VersionWorld {
             Action::Timeout(op) => format!("{} stops waiting for stragglers", self.label(op)),
             Action::Deadline(op) => format!("{} reaches its deadline", self.label(op)),
             Action::ChangeView(op) => format!("{} learns of the new layout", self.label(op)),
+            Action::AdvanceLayout => "the layout change advances".to_owned(),
+            Action::Sync { row: at, excluded } => {
+                format!(
+                    "D syncs {} without {}",
+                    row(state.transition.unsynced[at]),
+                    node(excluded)
+                )
+            }
             Action::Purge { replica, tombstone } => {
                 format!("{} purges {}", node(replica), row(state.purgeable[tombstone].0))
             }
@@ -80,7 +88,9 @@ fn version(version: &Version<Object>) -> String {
     } else {
         " locked"
     };
-    format!("v{}{pending}{locked}", stamp(version.stamp))
+    let null = if version.id == VersionId::Null { " null" } else { "" };
+    let revised = "'".repeat(version.revision as usize);
+    format!("v{}{revised}{null}{pending}{locked}", stamp(version.stamp))
 }
 
 fn value(value: &Accepted<Version<Object>>) -> String {

@@ -2,14 +2,15 @@
 //!
 //! The state of the key is a set of versions, and the current version is the one with the highest stamp. An acknowledged
 //! PUT adds a version that becomes current. An unacknowledged attempt of an unconditional PUT may add its version at any
-//! time after the PUT started, in the position of its stamp. Any other operation with an unknown outcome takes effect at
-//! most once. The lock rules are restated here, so that they are checked against the implementation in `spec`.
+//! time after the PUT started, in the position of its stamp. So may a conditional PUT of the null version whose outcome is
+//! unknown, if an unconditional PUT overtook it. Any other operation with an unknown outcome takes effect at most once.
+//! The lock rules are restated here, so that they are checked against the implementation in `spec`.
 
 use std::collections::BTreeSet;
 
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode};
-use trellis_spec::version::{self, Body, Outcome, Version, VersionId};
+use trellis_spec::version::{self, Body, Listed, Outcome, Version, VersionId};
 
 use super::check::version_id;
 use super::script::{Kind, NOW_MS, Object};
@@ -43,8 +44,17 @@ struct Event<'a> {
 pub(super) fn is_linearizable(world: &VersionWorld, state: &State, listings: Listings) -> bool {
     let mut events = Vec::new();
     for (op, (line, call)) in world.script.lines.iter().zip(&state.calls).enumerate() {
-        if call.has_started() && (line.kind != Kind::List || listings == Listings::Checked) {
+        if call.has_started() && (!line.kind.is_listing() || listings == Listings::Checked) {
             add_events(op, line.kind, call, &mut events);
+        }
+    }
+    for event in events.iter_mut().filter(|event| event.response.is_none()) {
+        let stamp = event.version.as_ref().map(|version| version.stamp);
+        let overtakes = |(kind, call): (Kind, &Call)| {
+            matches!(kind, Kind::Put | Kind::PutMarker) && call.attempts.last().copied() > stamp
+        };
+        if matches!(event.kind, Kind::PutNullIf(_)) && world.started(state).any(overtakes) {
+            (event.kind, event.op) = (Kind::PutNull, 0);
         }
     }
     // A legacy object on a minority was never acknowledged, so it may appear at any time.
@@ -76,15 +86,19 @@ fn can_matter(world: &VersionWorld, state: &State, event: &Event<'_>) -> bool {
         return true;
     };
     world.started(state).any(|(kind, call)| {
-        let may_rest_on_it = matches!(kind, Kind::PutIf(expect) if expect.0.as_ref() == version.body.object());
+        let may_rest_on_it =
+            matches!(kind, Kind::PutIf(expect) | Kind::PutNullIf(expect) if expect.0.as_ref() == version.body.object());
         (may_rest_on_it && call.attempts.iter().any(|attempt| *attempt > version.stamp))
+            || matches!(call.outcome(), Some(Outcome::Listed(listed)) if listed.current == Some(version.stamp))
             || call.returned().iter().any(|returned| returned.stamp == version.stamp)
     })
 }
 
 fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<'a>>) {
-    let response = (call.outcome()).filter(|outcome| !matches!(outcome, Outcome::Unknown | Outcome::Unavailable));
-    let may_take_effect = matches!(call.outcome(), None | Some(Outcome::Unknown));
+    // A retry that reports the version of another request says nothing about its own attempts.
+    let outcome = call.outcome().filter(|_| call.created() == call.acknowledged());
+    let response = outcome.filter(|outcome| !matches!(outcome, Outcome::Unknown | Outcome::Unavailable));
+    let may_take_effect = matches!(outcome, None | Some(Outcome::Unknown));
     let version = |stamp: Stamp| Version {
         id: version_id(kind, stamp),
         stamp,
@@ -106,19 +120,16 @@ fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<
             after: call.after,
         });
     };
-    if response.is_some() && !matches!(kind, Kind::Retract(_)) {
+    if response.is_some() && !matches!(kind, Kind::Retract(_) | Kind::Settle(_)) {
         add(call.acknowledged(), response, 1 << op);
     }
-    let unacknowledged = call
-        .attempts
-        .iter()
-        .filter(|stamp| Some(**stamp) != call.acknowledged());
+    let unacknowledged = call.attempts.iter().filter(|stamp| Some(**stamp) != call.created());
     match kind {
         Kind::Put | Kind::PutMarker | Kind::PutNull => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
-        Kind::PutIf(_) if may_take_effect => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 1 << op)),
-        Kind::Delete(..) | Kind::Lock(..) if may_take_effect => add(None, None, 1 << op),
-        Kind::PutIf(_) | Kind::Delete(..) | Kind::Lock(..) => {}
-        Kind::Get | Kind::GetVersion(_) | Kind::List | Kind::Retract(_) => {}
+        _ if !may_take_effect => {}
+        Kind::PutIf(_) | Kind::PutNullIf(_) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 1 << op)),
+        Kind::Delete(..) | Kind::Lock(..) | Kind::Amend(_) => add(None, None, 1 << op),
+        Kind::Get | Kind::GetVersion(_) | Kind::List | Kind::Page(_) | Kind::Retract(_) | Kind::Settle(_) => {}
     }
 }
 
@@ -141,7 +152,7 @@ fn extends(
         let mut next = key.clone();
         let outcome = event.execute(&mut next);
         let is_valid = match event.response {
-            Some(response) => outcome.is_some_and(|outcome| observable(event.kind, response) == outcome),
+            Some(response) => outcome.as_ref() == Some(response),
             None => next != *key,
         };
         let prefix = (used | 1 << at, next);
@@ -155,41 +166,51 @@ fn extends(
     false
 }
 
-/// Removes what the specification does not promise: the lock in a copy that was read from the current row.
-fn observable(kind: Kind, outcome: &Outcome<Object>) -> Outcome<Object> {
-    let mut outcome = outcome.clone();
-    if let (Kind::Get, Outcome::Found(Some(copy))) | (_, Outcome::PreconditionFailed(Some(copy))) = (kind, &mut outcome)
-    {
-        copy.lock = Lock::default();
-    }
-    outcome
-}
-
 impl Event<'_> {
     /// Applies the event to the key. Returns `None`, and changes nothing, if the event cannot happen in this state.
     fn execute(&self, key: &mut Key) -> Option<Outcome<Object>> {
         let target = key.iter().position(|version| Some(version.id) == self.target);
-        let outcome = match (self.kind, target) {
-            (Kind::PutIf(expect), _) if key.first().and_then(|current| current.body.object()) != expect.0.as_ref() => {
+        let current = key.first().and_then(|current| current.body.object());
+        Some(match (self.kind, target) {
+            (Kind::PutIf(expect) | Kind::PutNullIf(expect), _) if current != expect.0.as_ref() => {
                 Outcome::PreconditionFailed(key.first().cloned())
             }
-            (Kind::Put | Kind::PutMarker | Kind::PutNull | Kind::PutIf(_), _) => return self.insert(key),
+            (Kind::Put | Kind::PutMarker | Kind::PutNull | Kind::PutIf(_) | Kind::PutNullIf(_), _) => {
+                return self.insert(key);
+            }
             (Kind::Get, _) => Outcome::Found(key.first().cloned()),
             (Kind::GetVersion(_), _) => Outcome::Found(target.map(|at| key[at].clone())),
-            (Kind::List, _) => Outcome::Listed(version::Listed {
-                versions: key.clone(),
-                current: key.first().map(|current| current.stamp),
-                bound: None,
-            }),
-            (Kind::Delete(_, bypass), Some(at)) if key[at].lock.legal_hold || is_retained(key[at].lock, bypass) => {
+            (Kind::List | Kind::Page(_), _) => return self.list(key),
+            (Kind::Delete(_, _, Some(expect)), Some(at)) if key[at].body.object() != expect.0.as_ref() => {
+                Outcome::PreconditionFailed(Some(key[at].clone()))
+            }
+            (Kind::Delete(_, bypass, _), Some(at)) if key[at].lock.legal_hold || is_retained(key[at].lock, bypass) => {
                 Outcome::Denied(key[at].clone())
             }
             (Kind::Delete(..), _) => Outcome::Deleted(target.map(|at| key.remove(at))),
             (Kind::Lock(_, change), Some(at)) => change_lock(&mut key[at], change),
-            (Kind::Lock(..), None) => Outcome::NoSuchVersion,
-            (Kind::Retract(_), _) => Outcome::Completed,
+            (Kind::Amend(_), Some(at)) => amend(&mut key[at]),
+            (Kind::Lock(..) | Kind::Amend(_), None) => Outcome::NoSuchVersion,
+            (Kind::Retract(_) | Kind::Settle(_), _) => Outcome::Completed,
+        })
+    }
+
+    /// A listing may stop anywhere, and must return all versions between its target and the bound that it reports.
+    fn list(&self, key: &Key) -> Option<Outcome<Object>> {
+        let Some(&Outcome::Listed(Listed { bound, .. })) = self.response else {
+            return None;
         };
-        Some(observable(self.kind, &outcome))
+        let below = self.target.and_then(VersionId::stamp);
+        let is_covered = |stamp| below.is_none_or(|below| stamp < below) && bound.is_none_or(|bound| stamp > bound);
+        Some(Outcome::Listed(Listed {
+            versions: key
+                .iter()
+                .filter(|version| is_covered(version.stamp))
+                .cloned()
+                .collect(),
+            current: key.first().map(|current| current.stamp),
+            bound,
+        }))
     }
 
     fn insert(&self, key: &mut Key) -> Option<Outcome<Object>> {
@@ -208,6 +229,15 @@ impl Event<'_> {
 fn is_retained(lock: Lock, bypass: Bypass) -> bool {
     let active = lock.retention.filter(|retention| retention.until_ms > NOW_MS);
     active.is_some_and(|retention| retention.mode == Mode::Compliance || bypass == Bypass::None)
+}
+
+fn amend(version: &mut Version<Object>) -> Outcome<Object> {
+    let Body::Object(object) = version.body else {
+        return Outcome::PreconditionFailed(Some(version.clone()));
+    };
+    version.body = Body::Object(object.toggled());
+    version.revision += 1;
+    Outcome::Amended(version.clone())
 }
 
 fn change_lock(version: &mut Version<Object>, change: LockChange) -> Outcome<Object> {

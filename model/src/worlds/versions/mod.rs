@@ -10,8 +10,10 @@
 mod check;
 mod describe;
 mod history;
+mod layout;
 pub mod script;
 mod state;
+mod task;
 mod walk;
 
 use std::fmt;
@@ -22,6 +24,7 @@ use trellis_spec::tombstone;
 use trellis_spec::version::Outcome;
 
 pub use self::check::Guarantee;
+use self::layout::View;
 use self::script::Script;
 pub use self::state::State;
 use super::rules::{sound, without};
@@ -52,6 +55,10 @@ pub struct Setup {
     pub purges: bool,
     /// A coordinator can learn of a second active layout, in which an empty replica replaces the first one.
     pub changes_view: bool,
+    /// That replica obtains the key's rows one at a time, after which the first layout is retired.
+    pub syncs: bool,
+    /// The second replica cuts every scan short after one row.
+    pub cuts_scans: bool,
     /// The clock of the first replica is past the end of every retention period.
     pub has_fast_clock: bool,
     /// The number of replicas that hold an object from before versioning was enabled.
@@ -100,6 +107,15 @@ pub enum Action {
     Deadline(usize),
     /// The operation's coordinator learns of the second layout.
     ChangeView(usize),
+    /// The second layout becomes active everywhere, or the first one is retired.
+    AdvanceLayout,
+    /// The new owner copies or settles a row.
+    Sync {
+        /// The index of the row among those that the new owner has yet to obtain.
+        row: usize,
+        /// The replica of the first layout that is not a source.
+        excluded: usize,
+    },
     /// The replica purges a tombstone that all replicas have held.
     Purge {
         /// The replica.
@@ -120,6 +136,8 @@ impl fmt::Display for Setup {
             (self.crashes, "crashes"),
             (self.purges, "purges"),
             (self.changes_view, "two layouts"),
+            (self.syncs, "sync"),
+            (self.cuts_scans, "short scans"),
             (self.has_fast_clock, "fast clock"),
         ];
         for (_, fault) in faults.iter().filter(|(is_enabled, _)| *is_enabled) {
@@ -144,7 +162,7 @@ impl VersionWorld {
     }
 
     fn nodes(&self) -> usize {
-        REPLICAS + usize::from(self.setup.changes_view)
+        REPLICAS + usize::from(self.setup.changes_view || self.setup.syncs)
     }
 
     fn script_order(&self) -> Vec<u64> {
@@ -165,7 +183,8 @@ impl VersionWorld {
             if self.setup.times_out {
                 actions.extend([Action::Timeout(op), Action::Deadline(op)]);
             }
-            actions.extend((self.setup.changes_view && !coordinator.has_new_view).then_some(Action::ChangeView(op)));
+            actions
+                .extend((self.setup.changes_view && coordinator.view == View::Old).then_some(Action::ChangeView(op)));
         }
         actions
     }
@@ -178,6 +197,9 @@ impl VersionWorld {
                 actions.extend(is_stored.then_some(Action::Purge { replica, tombstone }));
             }
             actions.extend((stored.floor < state.highest_ballot()).then_some(Action::RaiseFloor(replica)));
+        }
+        if self.setup.syncs {
+            actions.extend(state.transition.actions());
         }
         actions
     }
@@ -193,7 +215,7 @@ impl VersionWorld {
                 && coordinators.all(|coordinator| coordinator.outstanding & both == both)
                 && late(other).eq(late(replica))
         };
-        !self.setup.changes_view && (0..replica).any(is_twin)
+        self.nodes() == REPLICAS && (0..replica).any(is_twin)
     }
 }
 
@@ -246,7 +268,7 @@ impl Model for VersionWorld {
                 })),+]
             };
         }
-        let mut properties = always![Linearizable, Durable, Ordered, AtomicListing, Locked];
+        let mut properties = always![Linearizable, Durable, Ordered, AtomicListing, Locked, Syncable];
         properties.extend(WITNESSES.map(|(name, is_seen)| Property::sometimes(name, is_seen)));
         properties
     }

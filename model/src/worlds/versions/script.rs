@@ -7,15 +7,21 @@
 //! |---|---|
 //! | `W`, `M`, `N` | PUT an object, a delete marker, or the null version |
 //! | `INM`, `IM`*n* | PUT if there is no current object, or if the current object is that of operation *n* |
+//! | `CNM`, `CM`*n* | The same conditions for a PUT of the null version |
 //! | `R`, `G`*n*, `L` | GET, GET by ID, list the versions |
+//! | `P`, `P`*n* | List one row: the newest, or the next below version *n* |
+//! | `A`*n* | Amend the object by toggling a tag. A tagged object fails every condition. |
+//! | `X`*n* | DELETE by ID if the version holds the object of operation *n* |
 //! | `D`*n*, `B`*n* | DELETE by ID, without and with the governance bypass |
 //! | `K`*n*, `O`*n* | Set retention in compliance or governance mode |
 //! | `S`*n* | Shorten the retention to a time in the past, with the governance bypass |
 //! | `H`*n*, `U`*n* | Place or remove a legal hold |
 //! | `T`*n* | Retract the first rejected attempt of operation *n* |
+//! | `F`*n*, `FC` | Settle the row of the first attempt of operation *n*, or the current row, as maintenance does |
 //!
-//! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or after `IM` the
-//! legacy object. An operation that needs a version ID waits until a response has revealed it.
+//! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a condition
+//! the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations that end in
+//! `+` share one operation ID, like the retries of one request.
 
 use trellis_spec::register::Value;
 use trellis_spec::version::Condition;
@@ -26,7 +32,7 @@ pub(super) const NOW_MS: u64 = 100;
 /// When the retention periods of `K` and `O` expire.
 pub(super) const RETAIN_UNTIL_MS: u64 = 500;
 
-/// The payload of a version: the number of the operation that wrote it.
+/// The payload of a version: the number of the operation that wrote it, and a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Object(pub(super) u8);
 
@@ -47,12 +53,18 @@ pub(super) enum Kind {
     PutMarker,
     PutNull,
     PutIf(Expect),
+    PutNullIf(Expect),
     Get,
     GetVersion(Target),
     List,
-    Delete(Target, Bypass),
+    /// Lists one row, below the target if there is one.
+    Page(Option<Target>),
+    Delete(Target, Bypass, Option<Expect>),
+    Amend(Target),
     Lock(Target, LockChange),
     Retract(usize),
+    /// Settles a version row, or the current row.
+    Settle(Option<Target>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +73,8 @@ pub(super) struct Line {
     pub(super) kind: Kind,
     /// Whether the operation waits for the previous one, because both have the same client.
     pub(super) follows: bool,
+    /// Whether the operation uses the shared operation ID.
+    pub(super) is_retry: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -72,7 +86,12 @@ pub(super) struct Script {
 
 impl Object {
     /// The object that was written before versioning was enabled.
-    pub(super) const LEGACY: Object = Object(u8::MAX);
+    pub(super) const LEGACY: Object = Object(Object::TAG - 1);
+    const TAG: u8 = 0x80;
+
+    pub(super) fn toggled(self) -> Object {
+        Object(self.0 ^ Object::TAG)
+    }
 }
 
 impl Value for Object {
@@ -89,15 +108,23 @@ impl Condition<Object> for Expect {
     fn holds(&self, current: Option<&Object>) -> bool {
         current == self.0.as_ref()
     }
+
+    fn amend(&self, payload: &Object) -> Option<Object> {
+        Some(payload.toggled())
+    }
 }
 
 impl Script {
     pub(super) fn parse(text: &'static str) -> Option<Script> {
         let (prelude, clients) = text.split_once(':').unwrap_or(("", text));
         let names = |client: &'static str| client.split_terminator(';').enumerate();
-        let line = |(at, name)| {
-            let (kind, follows) = (Kind::parse(name)?, at > 0);
-            Some(Line { name, kind, follows })
+        let line = |(at, name): (usize, &'static str)| {
+            Some(Line {
+                name,
+                kind: Kind::parse(name.trim_end_matches('+'))?,
+                follows: at > 0,
+                is_retry: name.ends_with('+'),
+            })
         };
         let lines = names(prelude).chain(clients.split('|').flat_map(names)).map(line);
         Some(Script {
@@ -108,11 +135,20 @@ impl Script {
 }
 
 impl Kind {
+    pub(super) fn writes_null(self) -> bool {
+        matches!(self, Kind::PutNull | Kind::PutNullIf(_))
+    }
+
+    pub(super) fn is_listing(self) -> bool {
+        matches!(self, Kind::List | Kind::Page(_))
+    }
+
     fn parse(name: &str) -> Option<Kind> {
         let (verb, argument) = name.split_at_checked(name.len().checked_sub(1)?)?;
         let number = argument.parse::<u8>().ok();
         let target = number.map(|number| Target::WrittenBy(number.into()));
         let target = target.or((argument == "N").then_some(Target::Null));
+        let expect = Expect(Some(number.map_or(Object::LEGACY, Object)));
         let retain = |mode, until_ms, bypass| LockChange::Retention(Some(Retention { mode, until_ms }), bypass);
         Some(match (verb, argument) {
             ("", "W") => Kind::Put,
@@ -121,11 +157,18 @@ impl Kind {
             ("", "R") => Kind::Get,
             ("", "L") => Kind::List,
             ("IN", "M") => Kind::PutIf(Expect(None)),
-            ("IM", "N") => Kind::PutIf(Expect(Some(Object::LEGACY))),
-            ("IM", _) => Kind::PutIf(Expect(Some(Object(number?)))),
+            ("IM", _) => target.and(Some(Kind::PutIf(expect)))?,
+            ("CN", "M") => Kind::PutNullIf(Expect(None)),
+            ("CM", _) => target.and(Some(Kind::PutNullIf(expect)))?,
+            ("", "P") => Kind::Page(None),
+            ("P", _) => Kind::Page(Some(target?)),
+            ("A", _) => Kind::Amend(target?),
+            ("X", _) => Kind::Delete(target?, Bypass::None, Some(expect)),
+            ("F", "C") => Kind::Settle(None),
+            ("F", _) => Kind::Settle(Some(target?)),
             ("G", _) => Kind::GetVersion(target?),
-            ("D", _) => Kind::Delete(target?, Bypass::None),
-            ("B", _) => Kind::Delete(target?, Bypass::Governance),
+            ("D", _) => Kind::Delete(target?, Bypass::None, None),
+            ("B", _) => Kind::Delete(target?, Bypass::Governance, None),
             ("K", _) => Kind::Lock(target?, retain(Mode::Compliance, RETAIN_UNTIL_MS, Bypass::None)),
             ("O", _) => Kind::Lock(target?, retain(Mode::Governance, RETAIN_UNTIL_MS, Bypass::None)),
             ("S", _) => Kind::Lock(target?, retain(Mode::Compliance, NOW_MS - 1, Bypass::Governance)),

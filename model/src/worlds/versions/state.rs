@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use trellis_spec::machine::Machine;
-use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{self, Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::tombstone;
 use trellis_spec::version::{
-    Body, Command, Input, KeyRows, NewVersion, Operation, Outcome, Request, Response, RowId, Step, Version, VersionId,
-    Window,
+    Body, Command, Input, KeyRows, NewVersion, Outcome, Request, Response, RowId, Step, Version, VersionId, Window,
 };
 
 use super::check::Guarantee;
+use super::layout::{Transition, View, sync_row};
 use super::script::{Expect, Kind, NOW_MS, Object, RETAIN_UNTIL_MS, Target};
+use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
 use crate::worlds::rules::Less;
 
@@ -26,6 +26,7 @@ pub struct State {
     pub(super) late: Vec<(usize, Arc<Request<Object>>)>,
     /// The tombstones that all replicas have held at the same time, sorted.
     pub(super) purgeable: Vec<(RowId, Stamp)>,
+    pub(super) transition: Transition,
     pub(super) violated: Option<Guarantee>,
 }
 
@@ -34,6 +35,8 @@ pub(super) struct Replica {
     pub(super) rows: KeyRows<Object>,
     pub(super) floor: Stamp,
     clock_ms: u64,
+    /// Whether it returns only one stamped row per scan.
+    cuts_scans: bool,
 }
 
 /// One operation of the script, and what the history records about it.
@@ -59,14 +62,13 @@ pub(super) enum Progress {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Coordinator {
-    machine: Operation<Object, Expect, Less>,
+    machine: Task,
     issuer: Issuer,
     round: u32,
     pub(super) request: Arc<Request<Object>>,
     /// The replicas whose response to the request is outstanding, as a bit set.
     pub(super) outstanding: u8,
-    /// Whether it uses both layouts.
-    pub(super) has_new_view: bool,
+    pub(super) view: View,
 }
 
 impl Replica {
@@ -77,7 +79,7 @@ impl Replica {
         }
     }
 
-    fn set(&mut self, row: RowId, cell: Option<Cell<Version<Object>>>) {
+    pub(super) fn set(&mut self, row: RowId, cell: Option<Cell<Version<Object>>>) {
         match (row, cell) {
             (RowId::Current, cell) => self.rows.current = cell.unwrap_or_default(),
             (RowId::Version(id), Some(cell)) => _ = self.rows.versions.insert(id, cell),
@@ -85,7 +87,7 @@ impl Replica {
         }
     }
 
-    fn row_ids(&self) -> impl Iterator<Item = RowId> {
+    pub(super) fn row_ids(&self) -> impl Iterator<Item = RowId> {
         let versions = self.rows.versions.keys().copied().map(RowId::Version);
         versions.chain([RowId::Current])
     }
@@ -100,7 +102,10 @@ impl Replica {
             register::Request::Read(_) => false,
             register::Request::Prepare { ballot, .. } => *ballot > promised,
             register::Request::Write(new) | register::Request::WriteBack(new) | register::Request::Accept(new) => {
-                new.ballot >= promised && new.ballot > stored
+                // The activation of a null version changes that version's row, although it addresses the current row.
+                let is_activation = matches!(request, register::Request::Write(_))
+                    && new.content.live().is_some_and(|version| !version.is_live());
+                is_activation || (new.ballot >= promised && new.ballot > stored)
             }
         }
     }
@@ -128,7 +133,10 @@ impl Call {
     /// The versions that the response revealed to the client, apart from the one that it wrote.
     pub(super) fn returned(&self) -> &[Version<Object>] {
         match self.outcome() {
-            Some(Outcome::Found(version) | Outcome::PreconditionFailed(version)) => version.as_slice(),
+            Some(Outcome::Found(version) | Outcome::PreconditionFailed(version) | Outcome::Deleted(version)) => {
+                version.as_slice()
+            }
+            Some(Outcome::Amended(version)) => std::slice::from_ref(version),
             Some(Outcome::Listed(listed)) => &listed.versions,
             _ => &[],
         }
@@ -139,6 +147,11 @@ impl Call {
             return None;
         };
         Some(*stamp)
+    }
+
+    /// The acknowledged stamp, unless it is that of another request with the same operation ID.
+    pub(super) fn created(&self) -> Option<Stamp> {
+        self.acknowledged().filter(|stamp| self.attempts.contains(stamp))
     }
 }
 
@@ -182,6 +195,7 @@ impl VersionWorld {
                 rows,
                 floor: Stamp::ZERO,
                 clock_ms: if is_fast { RETAIN_UNTIL_MS } else { NOW_MS },
+                cuts_scans: self.setup.cuts_scans && at == 1,
             })
         };
         let call = |rank: &u64| Call {
@@ -196,6 +210,7 @@ impl VersionWorld {
             calls: ranks.iter().map(call).collect(),
             late: Vec::new(),
             purgeable: Vec::new(),
+            transition: Transition::default(),
             violated: None,
         };
         for op in 0..self.script.prelude {
@@ -212,30 +227,57 @@ impl VersionWorld {
     /// Whether an operation has a request for this replica, or could start and send one.
     pub(super) fn awaits(&self, state: &State, op: usize, replica: usize) -> bool {
         match &state.calls[op].progress {
-            Progress::Waiting(_) => replica < REPLICAS && self.command(state, op).is_some(),
+            Progress::Waiting(_) => state.transition.view.replicas() & 1 << replica != 0 && self.is_ready(state, op),
             Progress::Running(coordinator) => coordinator.outstanding & 1 << replica != 0,
             Progress::Done(_) => false,
         }
     }
 
-    /// The command of an operation, if its client is ready to send it.
+    /// Whether the client of an operation is ready to send it.
+    fn is_ready(&self, state: &State, op: usize) -> bool {
+        let is_next = !self.script.lines[op].follows || state.calls[op - 1].outcome().is_some();
+        is_next && (self.command(state, op).is_some() || self.settled_row(state, op).is_some())
+    }
+
+    /// The command of an operation, if its arguments are known.
     fn command(&self, state: &State, op: usize) -> Option<Command<Object, Expect>> {
-        let line = self.script.lines[op];
-        if line.follows && state.calls[op - 1].outcome().is_none() {
-            return None;
-        }
         let object = NewVersion::unlocked(Body::Object(Object(op as u8)));
-        Some(match line.kind {
+        Some(match self.script.lines[op].kind {
             Kind::Put => Command::Put(object),
             Kind::PutMarker => Command::Put(NewVersion::unlocked(Body::DeleteMarker)),
             Kind::PutNull => Command::PutNull(object),
             Kind::PutIf(expect) => Command::PutIf(object, expect),
+            Kind::PutNullIf(expect) => Command::PutNullIf(object, expect),
             Kind::Get => Command::Get(Fetch::Full),
             Kind::GetVersion(target) => Command::GetVersion(state.resolve(target)?, Fetch::Full),
-            Kind::List => Command::List(Window::newest(100)),
-            Kind::Delete(target, bypass) => Command::DeleteVersion(state.resolve(target)?, bypass),
+            Kind::List => Command::List(Window::newest(u32::MAX)),
+            Kind::Page(None) => Command::List(Window::newest(1)),
+            Kind::Page(Some(target)) => Command::List(Window {
+                below: state.resolve(target)?.stamp(),
+                limit: 1,
+            }),
+            Kind::Delete(target, bypass, None) => Command::DeleteVersion(state.resolve(target)?, bypass),
+            Kind::Delete(target, bypass, Some(expect)) => {
+                Command::DeleteVersionIf(state.resolve(target)?, bypass, expect)
+            }
+            Kind::Amend(target) => Command::Amend(state.resolve(target)?, Expect(None)),
             Kind::Lock(target, change) => Command::ChangeLock(state.resolve(target)?, change),
             Kind::Retract(writer) => Command::Retract(state.calls.get(writer)?.rejected?),
+            Kind::Settle(_) => return None,
+        })
+    }
+
+    /// The row that an operation settles. Maintenance finds rows whose IDs no response has revealed.
+    fn settled_row(&self, state: &State, op: usize) -> Option<RowId> {
+        let Kind::Settle(target) = self.script.lines[op].kind else {
+            return None;
+        };
+        Some(match target {
+            None => RowId::Current,
+            Some(Target::Null) => RowId::Version(VersionId::Null),
+            Some(Target::WrittenBy(writer)) => {
+                RowId::Version(VersionId::Stamped(*state.calls.get(writer)?.attempts.first()?))
+            }
         })
     }
 
@@ -253,7 +295,9 @@ impl VersionWorld {
             }
             Action::Timeout(op) => self.input(state, op, Input::Timeout),
             Action::Deadline(op) => self.input(state, op, Input::Deadline),
-            Action::ChangeView(op) => self.input(state, op, Input::View(replica_sets(true))),
+            Action::ChangeView(op) => self.change_view(state, op, View::Both),
+            Action::AdvanceLayout => self.advance_layout(state),
+            Action::Sync { row, excluded } => sync_row(state, row, excluded),
             Action::Purge { replica, tombstone } => {
                 let (row, ballot) = state.purgeable[tombstone];
                 let replica = Arc::make_mut(&mut state.replicas[replica]);
@@ -275,6 +319,13 @@ impl VersionWorld {
         }
         let has_new_response = finished(state) > finished_before;
         state.violated = state.violated.or_else(|| self.violation(state, has_new_response));
+    }
+
+    pub(super) fn change_view(&self, state: &mut State, op: usize, view: View) {
+        if let Progress::Running(coordinator) = &mut state.calls[op].progress {
+            Arc::make_mut(coordinator).view = view;
+            self.input(state, op, Input::View(view.sets()));
+        }
     }
 
     fn deliver(&self, state: &mut State, op: usize, replica: usize, crashes: bool) {
@@ -300,7 +351,19 @@ impl VersionWorld {
     }
 
     fn start(&self, state: &mut State, op: usize, clock_us: u64) {
-        let Some(command) = self.command(state, op) else { return };
+        let (command, view) = (self.command(state, op), state.transition.view);
+        let id = OpId(
+            [if self.script.lines[op].is_retry {
+                u8::MAX
+            } else {
+                op as u8 + 1
+            }; 16],
+        );
+        let machine = match (command.clone(), self.settled_row(state, op)) {
+            (Some(command), _) => Task::command(command, view.sets(), id),
+            (None, Some(row)) => Task::settle(row, view.sets()),
+            (None, None) => return,
+        };
         let finished = state
             .calls
             .iter()
@@ -312,16 +375,24 @@ impl VersionWorld {
         let stamp = issuer.issue(clock_us, Stamp::ZERO);
         let call = &mut state.calls[op];
         call.after = after;
-        if let Command::GetVersion(id, _) | Command::DeleteVersion(id, _) | Command::ChangeLock(id, _) = command {
-            call.target = Some(id);
-        }
+        call.target = match command {
+            Some(
+                Command::GetVersion(id, _)
+                | Command::DeleteVersion(id, _)
+                | Command::DeleteVersionIf(id, ..)
+                | Command::ChangeLock(id, _)
+                | Command::Amend(id, _),
+            ) => Some(id),
+            Some(Command::List(window)) => window.below.map(VersionId::Stamped),
+            _ => None,
+        };
         call.progress = Progress::Running(Arc::new(Coordinator {
-            machine: Operation::new(command, replica_sets(false), OpId([op as u8 + 1; 16]), u64::MAX),
+            machine,
             issuer,
             round: 0,
             request: Arc::new(Request::Scan(Window::newest(1))),
             outstanding: 0,
-            has_new_view: false,
+            view,
         }));
         self.input(state, op, Input::Start(stamp));
     }
@@ -333,7 +404,6 @@ impl VersionWorld {
             return;
         };
         let coordinator = Arc::make_mut(coordinator);
-        coordinator.has_new_view |= matches!(input, Input::View(_));
         let mut step = coordinator.machine.on(input);
         while step != Step::Wait {
             for replica in (0..self.nodes()).filter(|replica| coordinator.outstanding & 1 << replica != 0) {
@@ -343,7 +413,7 @@ impl VersionWorld {
                 }
             }
             coordinator.outstanding = 0;
-            call.rejected = coordinator.machine.rejected_attempts().first().copied();
+            call.rejected = coordinator.machine.first_rejected_attempt();
             step = match step {
                 Step::NeedStamp { above, .. } => {
                     let stamp = coordinator.issuer.issue(0, above);
@@ -357,7 +427,7 @@ impl VersionWorld {
                     let own = created_version(&request).filter(|stamp| stamp.by == coordinator.issuer.incarnation());
                     call.attempts.extend(own.filter(|stamp| !call.attempts.contains(stamp)));
                     (coordinator.round, coordinator.request) = (round, Arc::new(request));
-                    coordinator.outstanding = (1 << (REPLICAS + usize::from(coordinator.has_new_view))) - 1;
+                    coordinator.outstanding = coordinator.view.replicas();
                     Step::Wait
                 }
                 Step::Done(outcome) => {
@@ -371,9 +441,12 @@ impl VersionWorld {
 }
 
 /// Serves a request. If the replica crashes after responding, it keeps only the rows of the transaction.
-fn serve(replica: &mut Arc<Replica>, request: &Request<Object>, crashes: bool) -> Response<Object> {
+pub(super) fn serve(replica: &mut Arc<Replica>, request: &Request<Object>, crashes: bool) -> Response<Object> {
     let before = crashes.then(|| Replica::clone(replica));
     let replica = Arc::make_mut(replica);
+    if let (Request::Scan(window), true) = (request, replica.cuts_scans) {
+        return Response::Scan(replica.rows.snapshot::<Less>(Window { limit: 1, ..*window }, None));
+    }
     let served = replica.rows.serve::<Less>(replica.floor, replica.clock_ms, request);
     if let Some(mut durable) = before {
         for row in served.transaction {
@@ -385,10 +458,11 @@ fn serve(replica: &mut Arc<Replica>, request: &Request<Object>, crashes: bool) -
 }
 
 fn collect_purgeable(state: &mut State) {
-    for row in state.replicas[0].row_ids() {
+    let active = &state.replicas[usize::from(state.transition.view == View::New)..];
+    for row in active[0].row_ids() {
         let tombstone = |replica: &Arc<Replica>| replica.cell(row).and_then(tombstone::deleted);
-        if let Some(ballot) = tombstone(&state.replicas[0])
-            && state.replicas.iter().all(|replica| tombstone(replica) == Some(ballot))
+        if let Some(ballot) = tombstone(&active[0])
+            && active.iter().all(|replica| tombstone(replica) == Some(ballot))
             && let Err(at) = state.purgeable.binary_search(&(row, ballot))
         {
             state.purgeable.insert(at, (row, ballot));
@@ -402,10 +476,4 @@ fn created_version(request: &Request<Object>) -> Option<Stamp> {
         return None;
     };
     new.content.live().map(|version| version.stamp)
-}
-
-/// The replicas ABC, and in the new view also BCD.
-fn replica_sets(has_new_view: bool) -> ReplicaSets {
-    let set = |first: u64| (first..).take(REPLICAS).map(NodeId).collect();
-    ReplicaSets::new((0..=u64::from(has_new_view)).map(set).collect())
 }

@@ -95,7 +95,9 @@ impl Walk<'_> {
                     | Action::Timeout(_)
                     | Action::Deadline(_)
                     | Action::ChangeView(_)
-                    | Action::Purge { .. } => 4,
+                    | Action::Purge { .. }
+                    | Action::Sync { .. } => 4,
+                    Action::AdvanceLayout => 12,
                 });
                 self.step(action);
             } else {
@@ -131,6 +133,8 @@ impl Walk<'_> {
                 | Action::Deadline(_)
                 | Action::DeliverLate(_)
                 | Action::Purge { .. }
+                | Action::AdvanceLayout
+                | Action::Sync { .. }
                 | Action::RaiseFloor(_) => 2,
             });
             self.step(action);
