@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::budget::Evaluation;
+use crate::object::lock::{LEGAL_HOLD, MODE, RETAIN_UNTIL};
 
 /// The values of the condition keys for a request.
 pub(crate) trait Facts {
@@ -106,6 +107,10 @@ pub(crate) enum Source {
     TagNames,
     /// Whether the request makes an object.
     Creation,
+    /// The end of the retention that the request sets.
+    RetainUntil,
+    /// The days until the end of that retention, rounded up.
+    RetentionDays,
 }
 
 /// A key that exists for every action.
@@ -141,6 +146,7 @@ const ACL_WRITES: Actions = &[
     "PutObjectVersionAcl",
 ];
 const TAG_WRITES: Actions = &["PutObject", "PutObjectTagging", "PutObjectVersionTagging"];
+const RETENTION_WRITES: Actions = &["PutObject", "PutObjectRetention"];
 /// Annotations have no separate actions for versions here.
 const ON_VERSIONS: Actions = &[
     "DeleteObjectAnnotation",
@@ -206,8 +212,10 @@ pub(crate) const KEYS: &[KnownKey] = &[
     key_for("s3:max-keys", Kind::Number, Source::Parameter("max-keys"), LISTS),
     key_for("s3:prefix", Kind::Text, Source::Parameter("prefix"), LISTS),
     key_for("s3:versionid", Kind::Text, Source::Parameter("versionId"), ON_VERSIONS),
-    key_for("s3:object-lock-legal-hold", Kind::Text, Source::Header("x-amz-object-lock-legal-hold"), &["PutObject", "PutObjectLegalHold"]),
-    key_for("s3:object-lock-mode", Kind::Text, Source::Header("x-amz-object-lock-mode"), &["PutObject", "PutObjectRetention"]),
+    key_for("s3:object-lock-legal-hold", Kind::Text, Source::Header(LEGAL_HOLD), &["PutObject", "PutObjectLegalHold"]),
+    key_for("s3:object-lock-mode", Kind::Text, Source::Header(MODE), RETENTION_WRITES),
+    key_for("s3:object-lock-remaining-retention-days", Kind::Number, Source::RetentionDays, RETENTION_WRITES),
+    key_for("s3:object-lock-retain-until-date", Kind::Date, Source::RetainUntil, RETENTION_WRITES),
     header("s3:if-match", &["DeleteObject", "PutObject"]),
     header("s3:if-none-match", WRITES),
     header("s3:x-amz-acl", ACL_WRITES),
@@ -227,15 +235,16 @@ pub(crate) const KEYS: &[KnownKey] = &[
 ];
 
 /// The headers that describe a new object and have a condition key.
-pub(crate) const UPLOAD_HEADERS: [&str; 13] = [
+pub(crate) const UPLOAD_HEADERS: [&str; 14] = [
     "x-amz-acl",
     "x-amz-grant-full-control",
     "x-amz-grant-read",
     "x-amz-grant-read-acp",
     "x-amz-grant-write",
     "x-amz-grant-write-acp",
-    "x-amz-object-lock-legal-hold",
-    "x-amz-object-lock-mode",
+    LEGAL_HOLD,
+    MODE,
+    RETAIN_UNTIL,
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-server-side-encryption-customer-algorithm",
@@ -330,9 +339,19 @@ impl Key {
         matches!(self, Key::RequestTag(_)) || self.source() == Some(Source::TagNames)
     }
 
+    /// Whether it is about the retention or the legal hold that the request sets.
+    pub(super) fn is_request_lock(&self) -> bool {
+        matches!(
+            self.source(),
+            Some(Source::Header(MODE | LEGAL_HOLD) | Source::RetainUntil | Source::RetentionDays)
+        )
+    }
+
     /// Whether the parts of a multipart upload take its values from the request that created the upload.
     pub(super) fn is_inherited_by_parts(&self) -> bool {
-        self.is_request_tag() || matches!(self.source(), Some(Source::Header(name)) if UPLOAD_HEADERS.contains(&name))
+        self.is_request_tag()
+            || self.is_request_lock()
+            || matches!(self.source(), Some(Source::Header(name)) if UPLOAD_HEADERS.contains(&name))
     }
 }
 

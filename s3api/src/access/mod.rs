@@ -41,6 +41,8 @@ pub(crate) struct Rules {
     pub(crate) ownership: Option<Ownership>,
     /// The list of the bucket itself.
     pub(crate) acl: Option<Acl>,
+    /// Whether the bucket has ever had versioning. If not, the null version is the current object.
+    pub(crate) is_versioned: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -152,7 +154,8 @@ pub(crate) fn decide(question: &Question<'_>, facts: &dyn Facts) -> Verdict {
         return Verdict::Allowed;
     }
     let is_closed = rules.block.restrict_buckets;
-    if bucket.is_public() && matches!(deed.action, "GetObject" | "GetObjectVersion") && !is_closed {
+    let reads_current = deed.action == "GetObject" || (deed.action == "GetObjectVersion" && !rules.is_versioned);
+    if bucket.is_public() && reads_current && !is_closed {
         return Verdict::Allowed;
     }
     if matches!(opinion, Opinion::Allowed(_)) && (granted != Access::None || !is_closed || !rules.has_public_policy()) {

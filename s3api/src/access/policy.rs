@@ -55,6 +55,8 @@ pub(crate) struct Needs {
     pub(crate) existing_tags: bool,
     /// The tags that the request sets.
     pub(crate) request_tags: bool,
+    /// The retention or the legal hold that the request sets.
+    pub(crate) request_lock: bool,
     /// The name of the access key.
     pub(crate) caller_name: bool,
     /// For a part, the headers and tags of its multipart upload.
@@ -244,6 +246,7 @@ impl Needs {
         keys.fold(Needs::default(), |needs, key| Needs {
             existing_tags: needs.existing_tags || matches!(key, Key::ExistingTag(_)),
             request_tags: needs.request_tags || key.is_request_tag(),
+            request_lock: needs.request_lock || key.is_request_lock(),
             caller_name: needs.caller_name || key.uses_caller_name(),
             upload: needs.upload || key.is_inherited_by_parts(),
         })

@@ -117,6 +117,17 @@ pub(crate) fn iso(time: WallTime) -> String {
     text
 }
 
+/// `YYYY-MM-DD'T'HH:MM:SS.mmm'Z'`.
+pub(crate) fn iso_ms(time: Timestamp) -> String {
+    let mut text = String::with_capacity(24);
+    push_iso(
+        &mut text,
+        WallTime(time.seconds().cast_signed()),
+        &format!(".{:03}Z", time.ms() % 1000),
+    );
+    text
+}
+
 /// Adds `YYYY-MM-DD'T'HH:MM:SS` and the end.
 pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
     let time = OffsetDateTime::from_unix_timestamp(time.0.clamp(SECONDS_RANGE.0, SECONDS_RANGE.1));

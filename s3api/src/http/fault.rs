@@ -113,6 +113,7 @@ codes! {
     NoSuchConfiguration, NOT_FOUND, "The specified configuration does not exist.";
     NoSuchKey, NOT_FOUND, "The specified key does not exist.";
     NoSuchLifecycleConfiguration, NOT_FOUND, "The lifecycle configuration does not exist.";
+    NoSuchObjectLockConfiguration, NOT_FOUND, "The specified object does not have an Object Lock configuration.";
     NoSuchPublicAccessBlockConfiguration, NOT_FOUND, "The public access block configuration was not found.";
     NoSuchTagSet, NOT_FOUND, "The TagSet does not exist.";
     NoSuchUpload, NOT_FOUND, "The specified multipart upload does not exist. The upload ID might be invalid, or the multipart upload might have been aborted or completed.";

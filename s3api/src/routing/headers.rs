@@ -2,6 +2,7 @@
 
 use crate::access::acl::ACL;
 use crate::encryption::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID};
+use crate::object::lock::{LEGAL_HOLD, MODE, RETAIN_UNTIL};
 use crate::tags::HEADER;
 
 pub(crate) const FULL_CONTROL: &str = "x-amz-grant-full-control";
@@ -22,6 +23,11 @@ pub(crate) const IF_SIZE: &str = "x-amz-if-match-size";
 pub(crate) const IF_MODIFIED: &str = "x-amz-if-match-last-modified-time";
 /// The headers that ask for more than an entity tag.
 pub(crate) const DELETE_CONDITIONS: &[&str] = &[IF_SIZE, IF_MODIFIED];
+
+/// The lock of a new version.
+pub(crate) const LOCK: &[&str] = &[MODE, RETAIN_UNTIL, LEGAL_HOLD];
+pub(crate) const BYPASS_GOVERNANCE: &str = "x-amz-bypass-governance-retention";
+pub(crate) const LOCK_ENABLED: &str = "x-amz-bucket-object-lock-enabled";
 
 pub(crate) const TAGS: &[&str] = &[HEADER];
 
@@ -44,7 +50,7 @@ pub(crate) const OWNERSHIP: &str = "x-amz-object-ownership";
 pub(crate) const OBJECT_OWNERSHIP: &[&str] = &[OWNERSHIP];
 
 pub(crate) const TRANSITION_SIZE: &str = "x-amz-transition-default-minimum-object-size";
-/// From which size on objects move to other storage classes. None do, so each value means the same.
+/// The size below which lifecycle rules do not change the storage class.
 pub(crate) const TRANSITIONS: &[&str] = &[TRANSITION_SIZE];
 
 /// The owner of a bucket can always change its policy, so there is nothing to confirm.

@@ -74,6 +74,14 @@ pub enum Handler {
     BucketEncryption,
     Notification,
     PostObject,
+    GetBucketVersioning,
+    PutBucketVersioning,
+    GetObjectLockConfiguration,
+    PutObjectLockConfiguration,
+    GetObjectRetention,
+    GetObjectLegalHold,
+    /// `PutObjectRetention` and `PutObjectLegalHold`.
+    PutObjectLock,
 }
 
 /// One row of the surface.
@@ -106,10 +114,8 @@ const COMMON: [&str; 6] = [
 ];
 
 /// Headers that ask for something only with other values than these, in any case of letters.
-const AS_IT_IS: [(&str, &[&str]); 4] = [
+const AS_IT_IS: [(&str, &[&str]); 2] = [
     ("x-amz-bucket-namespace", &["global"]),
-    ("x-amz-bucket-object-lock-enabled", &["false"]),
-    ("x-amz-object-lock-legal-hold", &["OFF"]),
     ("x-amz-object-lock-event-hold", &["OFF"]),
 ];
 
@@ -335,11 +341,11 @@ mod tests {
     fn what_s3_knows_is_honoured_or_refused() {
         let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
         let refused = Err(Code::NotImplemented);
-        assert_eq!(put("x-amz-object-lock-mode", "COMPLIANCE"), refused);
-        assert_eq!(put("x-amz-object-lock-legal-hold", "ON"), refused);
-        assert_eq!(put("x-amz-object-lock-legal-hold", "maybe"), Err(Code::InvalidArgument));
+        assert_eq!(put("x-amz-object-lock-mode", "COMPLIANCE"), Ok(()));
+        assert_eq!(put("x-amz-object-lock-event-hold", "ON"), refused);
+        assert_eq!(put("x-amz-object-lock-event-hold", "maybe"), Err(Code::InvalidArgument));
         let bucket = |name, value| of(Method::PUT, "/bucket", &[(name, value)]).1;
-        assert_eq!(bucket("x-amz-bucket-object-lock-enabled", "true"), refused);
+        assert_eq!(bucket("x-amz-bucket-namespace", "account-regional"), refused);
     }
 
     #[test]
@@ -347,13 +353,13 @@ mod tests {
         let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
         for (name, value) in [
             ("x-amz-tagging", ""),
-            ("x-amz-object-lock-legal-hold", "OFF"),
+            ("x-amz-object-lock-event-hold", "OFF"),
             ("x-amz-storage-class", "STANDARD_IA"),
         ] {
             assert_eq!(put(name, value), Ok(()), "{name}: {value}");
         }
         let bucket = |name, value| of(Method::PUT, "/bucket", &[(name, value)]).1;
-        assert_eq!(bucket("x-amz-bucket-object-lock-enabled", "False"), Ok(()));
+        assert_eq!(bucket("x-amz-bucket-namespace", "global"), Ok(()));
         for directive in ["COPY", "EXCLUDE"] {
             let copy = [
                 ("x-amz-copy-source", "/a/b"),

@@ -58,13 +58,19 @@ const CLOSING: &str = "\
   [Object ownership](../use/policies.md#object-ownership).
 - **Object keys** are stored byte for byte. As on AWS, a listing with control characters needs `encoding-type=url` to be
   readable by every XML parser. The SDKs request this automatically.
-- **Versions.** Objects are not versioned, and every object has the version ID `null`.
+- **Versions.** As on AWS, a request with a version ID requires the version action, such as `s3:GetObjectVersion`. The
+  write permission of an access key includes deleting versions, setting retention and changing legal holds. Only the
+  bucket owner, or a key that a policy allows, can configure versioning and Object Lock or bypass governance retention.
+  A public bucket and a website serve only current versions. A slow operation cannot return `x-amz-version-id`, because
+  its headers are sent before the version exists.
+- **Object Lock.** Unlike AWS, Trellis does not require `Content-MD5` or a checksum on writes with a lock. Event holds are
+  not supported.
 
 ## Ceph's S3 tests
 
 `verification/clients/ceph/run` runs the Ceph project's S3 test suite against Trellis.
-[failing.txt](../../verification/clients/ceph/failing.txt) lists the tests that fail, grouped by reason. Apart from
-versioning, the failing tests of policies, ACLs and forms expect behaviour that AWS does not have either:
+[failing.txt](../../verification/clients/ceph/failing.txt) lists the tests that fail, grouped by reason. The failing tests
+of policies, ACLs and forms expect behaviour that AWS does not have either:
 
 - The uploader owns an object, even in a bucket without ownership controls. In new AWS buckets, the bucket owner does.
 - A bucket without a policy has a policy status. AWS returns `NoSuchBucketPolicy`.
@@ -93,8 +99,8 @@ const NOTES: &[(&str, &str)] = &[
     ),
     (
         "DeleteObject",
-        "`If-Match` with `*` or an ETag, which returns `NoSuchKey` if the object does not exist. Conditions on size and \
-         modification time, which AWS offers only in directory buckets.",
+        "`If-Match` with `*` or an ETag, which returns `NoSuchKey` if the object does not exist and \
+         `PreconditionFailed` for a delete marker. Conditions on size and modification time, which AWS offers only in directory buckets.",
     ),
     ("PostObject", "Signed or anonymous browser forms."),
     (
@@ -111,8 +117,8 @@ const NOTES: &[(&str, &str)] = &[
         "`max-keys` from 0 to 1,000, `start-after`, `delimiter`, `encoding-type=url` and `fetch-owner`.",
     ),
     (
-        "ListObjectVersions",
-        "Every object is the latest version of its key, with the ID `null`.",
+        "GetObjectLegalHold",
+        "Returns `OFF` for a version that never had a legal hold.",
     ),
     (
         "GetBucketOwnershipControls",
@@ -121,7 +127,7 @@ const NOTES: &[(&str, &str)] = &[
     ("PutBucketAccelerateConfiguration", "Accepts `Suspended`."),
     (
         "PutBucketLifecycleConfiguration",
-        "Expiration, but no transitions. See [Lifecycle rules](../use/lifecycle.md).",
+        "Transitions change only the reported storage class, and have no minimum number of days. See [Lifecycle rules](../use/lifecycle.md).",
     ),
     ("PutBucketLogging", "Accepts a request that disables logging."),
     (
@@ -135,7 +141,7 @@ const NOTES: &[(&str, &str)] = &[
     ("PutBucketRequestPayment", "Accepts `BucketOwner`."),
     ("PutBucketTagging", "Up to 50 tags."),
     ("PutObjectAnnotation", "See [Annotations](../use/annotations.md)."),
-    ("PutBucketVersioning", "Accepts `Suspended`."),
+    ("PutBucketVersioning", "MFA delete is rejected."),
     ("PutObjectTagging", "Up to 10 tags."),
 ];
 

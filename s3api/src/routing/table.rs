@@ -1,8 +1,8 @@
 //! The surface: one row for every operation of S3, with the parameters and headers that mean something here.
 
 use super::headers::{
-    ANNOTATION_CONDITIONS, CUSTOMER_ENCRYPTION, DELETE_CONDITIONS, ENCRYPTION, GRANTS, OBJECT_OWNERSHIP, SELF_LOCKOUT,
-    SOURCE_ENCRYPTION, TAGS, TRANSITIONS, WRITE_GRANT,
+    ANNOTATION_CONDITIONS, BYPASS_GOVERNANCE, CUSTOMER_ENCRYPTION, DELETE_CONDITIONS, ENCRYPTION, GRANTS, LOCK,
+    LOCK_ENABLED, OBJECT_OWNERSHIP, SELF_LOCKOUT, SOURCE_ENCRYPTION, TAGS, TRANSITIONS, WRITE_GRANT,
 };
 use super::operation::Scope::{self, Bucket, Object, Service};
 use super::operation::Support::{self, AsIs, Fixed, Full, Refused};
@@ -93,8 +93,9 @@ const DIRECTIVES: Names = &[
 const OBJECT_SIZE: Names = &["x-amz-mp-object-size"];
 const WANTED: Names = &["x-amz-object-attributes", "x-amz-max-parts", "x-amz-part-number-marker"];
 const ATTRIBUTES: Names = &["x-amz-optional-object-attributes"];
-/// There are no locks that could be bypassed.
-const BYPASS: Names = &["x-amz-bypass-governance-retention"];
+const BYPASS: Names = &[BYPASS_GOVERNANCE];
+/// AWS no longer requires this token to enable Object Lock on an existing bucket.
+const LOCK_TOKEN: Names = &["x-amz-bucket-object-lock-token"];
 /// No bucket asks for a second factor.
 const MFA: Names = &["x-amz-mfa"];
 /// There are no destinations that could be tried.
@@ -153,9 +154,9 @@ pub const TABLE: &[Operation] = &[
     row("GetBucketReplication", "GET", Bucket, &["replication"], Fixed),
     row("GetBucketRequestPayment", "GET", Bucket, &["requestPayment"], Fixed),
     row("GetBucketTagging", "GET", Bucket, &["tagging"], Full(Handler::Tagging)),
-    row("GetBucketVersioning", "GET", Bucket, &["versioning"], Fixed),
+    row("GetBucketVersioning", "GET", Bucket, &["versioning"], Full(Handler::GetBucketVersioning)),
     row("GetBucketWebsite", "GET", Bucket, &["website"], Full(Handler::BucketWebsite)),
-    row("GetObjectLockConfiguration", "GET", Bucket, &["object-lock"], Fixed),
+    row("GetObjectLockConfiguration", "GET", Bucket, &["object-lock"], Full(Handler::GetObjectLockConfiguration)),
     row("GetPublicAccessBlock", "GET", Bucket, &["publicAccessBlock"], Full(Handler::PublicAccessBlock)),
     row("CreateSession", "GET", Bucket, &["session"], Refused),
     row("ListObjectVersions", "GET", Bucket, &["versions"], Full(Handler::ListObjectVersions)).with(VERSIONS, &[ATTRIBUTES]),
@@ -182,15 +183,16 @@ pub const TABLE: &[Operation] = &[
     row("PutBucketReplication", "PUT", Bucket, &["replication"], Refused),
     row("PutBucketRequestPayment", "PUT", Bucket, &["requestPayment"], AsIs),
     row("PutBucketTagging", "PUT", Bucket, &["tagging"], Full(Handler::Tagging)),
-    row("PutBucketVersioning", "PUT", Bucket, &["versioning"], AsIs).with(NONE, &[MFA]),
+    row("PutBucketVersioning", "PUT", Bucket, &["versioning"], Full(Handler::PutBucketVersioning)).with(NONE, &[MFA]),
     row("PutBucketWebsite", "PUT", Bucket, &["website"], Full(Handler::BucketWebsite)),
-    row("PutObjectLockConfiguration", "PUT", Bucket, &["object-lock"], Refused),
+    row("PutObjectLockConfiguration", "PUT", Bucket, &["object-lock"], Full(Handler::PutObjectLockConfiguration))
+        .with(NONE, &[LOCK_TOKEN]),
     row("PutPublicAccessBlock", "PUT", Bucket, &["publicAccessBlock"], Full(Handler::PublicAccessBlock)),
     row("UpdateBucketMetadataAnnotationTableConfiguration", "PUT", Bucket, &["metadataAnnotationTable"], Refused),
     row("UpdateBucketMetadataInventoryTableConfiguration", "PUT", Bucket, &["metadataInventoryTable"], Refused),
     row("UpdateBucketMetadataJournalTableConfiguration", "PUT", Bucket, &["metadataJournalTable"], Refused),
     row("CreateBucket", "PUT", Bucket, NONE, Full(Handler::CreateBucket))
-        .with(NONE, &[GRANTS, WRITE_GRANT, OBJECT_OWNERSHIP]),
+        .with(NONE, &[GRANTS, WRITE_GRANT, OBJECT_OWNERSHIP, &[LOCK_ENABLED]]),
 
     row("DeleteBucketAnalyticsConfiguration", "DELETE", Bucket, &["analytics"], Fixed).with(ID, &[]),
     row("DeleteBucketCors", "DELETE", Bucket, &["cors"], Full(Handler::BucketCors)),
@@ -219,8 +221,8 @@ pub const TABLE: &[Operation] = &[
         .with(VERSION, &[CHECKSUM_MODE]),
     row("ListObjectAnnotations", "GET", Object, &["annotation"], Full(Handler::Annotations)).with(ANNOTATIONS, &[]),
     row("GetObjectAttributes", "GET", Object, &["attributes"], Full(Handler::GetObjectAttributes)).with(VERSION, &[WANTED, CUSTOMER_ENCRYPTION]),
-    row("GetObjectLegalHold", "GET", Object, &["legal-hold"], Fixed).with(VERSION, &[]),
-    row("GetObjectRetention", "GET", Object, &["retention"], Fixed).with(VERSION, &[]),
+    row("GetObjectLegalHold", "GET", Object, &["legal-hold"], Full(Handler::GetObjectLegalHold)).with(VERSION, &[]),
+    row("GetObjectRetention", "GET", Object, &["retention"], Full(Handler::GetObjectRetention)).with(VERSION, &[]),
     row("GetObjectTagging", "GET", Object, &["tagging"], Full(Handler::Tagging)).with(VERSION, &[]),
     row("GetObjectTorrent", "GET", Object, &["torrent"], Refused),
     row("ListParts", "GET", Object, &["uploadId"], Full(Handler::ListParts)).with(PARTS, &[CUSTOMER_ENCRYPTION]),
@@ -232,8 +234,8 @@ pub const TABLE: &[Operation] = &[
     row("PutObjectAcl", "PUT", Object, &["acl"], Full(Handler::Acl)).with(VERSION, &[GRANTS, WRITE_GRANT]),
     row("PutObjectAnnotation", "PUT", Object, &["annotation"], Full(Handler::Annotations))
         .with(ANNOTATION, &[CHECKSUM, ANNOTATION_CONDITIONS]),
-    row("PutObjectLegalHold", "PUT", Object, &["legal-hold"], Refused),
-    row("PutObjectRetention", "PUT", Object, &["retention"], Refused),
+    row("PutObjectLegalHold", "PUT", Object, &["legal-hold"], Full(Handler::PutObjectLock)).with(VERSION, &[]),
+    row("PutObjectRetention", "PUT", Object, &["retention"], Full(Handler::PutObjectLock)).with(VERSION, &[BYPASS]),
     row("PutObjectTagging", "PUT", Object, &["tagging"], Full(Handler::Tagging)).with(VERSION, &[]),
     row("RenameObject", "PUT", Object, &["renameObject"], Refused),
     row("UpdateObjectEncryption", "PUT", Object, &["encryption"], Refused),
@@ -243,9 +245,9 @@ pub const TABLE: &[Operation] = &[
         .with(NONE, &[CHECKSUM, CUSTOMER_ENCRYPTION]),
     row("CopyObject", "PUT", Object, &["@x-amz-copy-source"], Full(Handler::CopyObject))
         .with(NONE, &[STORED, GRANTS, TAGS, SOURCE, DIRECTIVES, CHECKSUM_CHOICE, ENCRYPTION,
-            CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION]),
+            CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION, LOCK]),
     row("PutObject", "PUT", Object, NONE, Full(Handler::PutObject)).with(NONE, &[STORED, GRANTS, TAGS, CHECKSUM,
-        ENCRYPTION, CUSTOMER_ENCRYPTION]),
+        ENCRYPTION, CUSTOMER_ENCRYPTION, LOCK]),
 
     row("AbortMultipartUpload", "DELETE", Object, &["uploadId"], Full(Handler::AbortMultipartUpload)),
     row("DeleteObjectAnnotation", "DELETE", Object, &["annotation"], Full(Handler::Annotations))
@@ -255,7 +257,7 @@ pub const TABLE: &[Operation] = &[
 
     row("CreateMultipartUpload", "POST", Object, &["uploads"], Full(Handler::CreateMultipartUpload))
         .with(NONE, &[STORED, GRANTS, TAGS, CHECKSUM_CHOICE, CHECKSUM_TYPE, ENCRYPTION,
-            CUSTOMER_ENCRYPTION]),
+            CUSTOMER_ENCRYPTION, LOCK]),
     row("CompleteMultipartUpload", "POST", Object, &["uploadId"], Full(Handler::CompleteMultipartUpload))
         .with(NONE, &[CHECKSUM, CHECKSUM_TYPE, OBJECT_SIZE, CUSTOMER_ENCRYPTION]),
     row("RestoreObject", "POST", Object, &["restore"], Refused),

@@ -2,9 +2,11 @@
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
+use super::address::parse_version;
 use super::door::Door;
-use super::gate::{Gate, Scene};
+use super::gate::Gate;
 use super::ops::acl;
+use super::scene::Scene;
 use crate::auth::Payload;
 use crate::auth::source::Arrival;
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller, Credential, EVERYONE};
@@ -13,6 +15,7 @@ use crate::http::fault::{Code, Fault};
 use crate::http::headers;
 use crate::http::uri::{Query, Target};
 use crate::object::ObjectKey;
+use crate::object::version::VersionId;
 use crate::store::{ObjectStore, Origin};
 
 /// The parameters of a presigned URL that belong to the signature.
@@ -72,6 +75,12 @@ impl Call {
     /// The key of the object; operations on objects always have one.
     pub(crate) fn object(&self) -> Result<ObjectKey, Fault> {
         self.target.key().cloned().ok_or_else(|| Code::InvalidURI.into())
+    }
+
+    /// The version that the query addresses.
+    pub(crate) fn version(&self) -> Result<Option<VersionId>, Fault> {
+        let text = self.query.text("versionId");
+        text.map(|text| parse_version("versionId", text)).transpose()
     }
 
     /// Whether nobody can read along on the way.

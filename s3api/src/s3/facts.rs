@@ -13,9 +13,12 @@ use crate::access::actions;
 use crate::access::budget::Evaluation;
 use crate::access::facts::{COPY_SOURCE, Facts, IF_MATCH, Key, Source, UPLOAD_HEADERS};
 use crate::bucket::Caller;
-use crate::http::{clock, headers};
-use crate::object::ObjectInfo;
+use crate::http::{clock, headers, xml};
 use crate::object::condition::WriteCondition;
+use crate::object::lock::RETAIN_UNTIL;
+use crate::object::{ObjectInfo, Timestamp};
+use crate::routing::headers::LOCK;
+use crate::settings::lifecycle::DAY_MS;
 use crate::tags::{HEADER as TAGGING, OBJECT_TAGS_MAX, Tags};
 
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
@@ -27,7 +30,7 @@ const DESCRIBING: [&str; 4] = ["PutObject", "CopyObject", "CreateMultipartUpload
 /// Values for one object that do not come from the headers or the query.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Entry<'e> {
-    /// The `VersionId` of an entry of DeleteObjects.
+    /// The addressed version.
     pub(super) version_id: Option<&'e str>,
     /// The `ETag` of an entry of DeleteObjects.
     pub(super) etag: Option<&'e str>,
@@ -74,6 +77,14 @@ impl Facts for RequestFacts<'_> {
             Source::TlsVersion => borrowed(scene.peer.tls_version),
             Source::Never => truth(false),
             Source::Creation => truth(CREATING.contains(&scene.operation.name)),
+            Source::RetainUntil => owned(self.retain_until().map(clock::iso_ms)),
+            Source::RetentionDays => {
+                let remaining_s = |until: Timestamp| until.seconds().saturating_sub_signed(scene.now.seconds());
+                owned(
+                    self.retain_until()
+                        .map(|until| remaining_s(until).div_ceil(DAY_MS / 1000)),
+                )
+            }
             Source::Date => owned([clock::iso(scene.now)]),
             Source::Epoch => owned([scene.now.seconds()]),
             Source::Caller => borrowed(self.caller()),
@@ -152,7 +163,7 @@ impl<'c> RequestFacts<'c> {
         match name {
             "prefix" => self.entry.prefix.or(sent),
             "delimiter" => sent,
-            "versionId" if self.entry.version_id.is_some() => self.entry.version_id,
+            "versionId" => self.entry.version_id,
             // Operations ignore the other parameters if they are empty.
             _ => sent.filter(|value| !value.is_empty()),
         }
@@ -170,6 +181,12 @@ impl<'c> RequestFacts<'c> {
                 let only_creates = condition.if_none_match == WriteCondition::create().if_none_match;
                 return (only_creates && CREATING.contains(&operation.name)).then_some("*");
             }
+            _ if LOCK.contains(&name) && self.call.scene.new_lock.get().is_some() => {
+                let mut values = self.call.scene.new_lock.get()?.iter();
+                return values
+                    .find(|(header, _)| *header == name)
+                    .map(|(_, value)| value.as_str());
+            }
             PAYLOAD_HASH => !operation.is_form(),
             _ if !name.starts_with("x-amz-") => true,
             _ if UPLOAD_HEADERS.contains(&name) && operation.selectors.contains(&"uploadId") => {
@@ -179,6 +196,10 @@ impl<'c> RequestFacts<'c> {
             _ => operation.headers.iter().any(|group| group.contains(&name)),
         };
         self.header(name).filter(|_| is_effective)
+    }
+
+    fn retain_until(&self) -> Option<Timestamp> {
+        xml::parse_rfc3339(self.effective_header(RETAIN_UNTIL)?)
     }
 
     fn header(&self, name: &str) -> Option<&'c str> {

@@ -2,11 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use hyper::header::{HeaderMap, HeaderValue};
 use tracing::{debug, info};
 
+use super::address::Address;
 use super::call::Call;
 use super::door::Door;
 use super::facts::{Entry, RequestFacts};
@@ -17,44 +17,24 @@ use crate::access::policy::Deed;
 use crate::access::{Question, Refusal, Rules, Subject, Verdict, actions, decide};
 use crate::bucket::{Action, BucketInfo, BucketName, Caller, EVERYONE, access};
 use crate::error::StoreError;
-use crate::http::clock::WallTime;
-use crate::http::connection::peer::Peer;
-use crate::http::fault::{Code, Fault};
-use crate::http::headers;
+use crate::http::fault::{Code, DELETE_MARKER, Fault};
+use crate::http::{clock, headers};
+use crate::object::version::{VERSION_ID, VersionId};
 use crate::object::{ObjectInfo, ObjectKey};
-use crate::routing::operation::Operation;
 use crate::settings::{Setting, Settings};
 use crate::store::ObjectStore;
 use crate::store::scan::UploadId;
-use crate::tags::Tags;
 
-/// What proxies say of how the client speaks to them.
-pub(crate) const FORWARDED_SCHEME: &str = "x-forwarded-proto";
 /// Who knows the id of an upload has begun it, and may see and end it as long as it may write the object.
 const OF_UPLOADS: [&str; 2] = ["AbortMultipartUpload", "ListMultipartUploadParts"];
-
-/// What is asked, when, and from where.
-pub(crate) struct Scene {
-    pub(super) operation: &'static Operation,
-    pub(super) peer: Peer,
-    pub(super) now: WallTime,
-    /// The settings of the bucket that the request names, once they are known.
-    settings: OnceLock<Arc<Settings>>,
-    /// The name of the caller in that bucket, if its policy uses names.
-    caller_name: OnceLock<String>,
-    /// The source of a copy as `BUCKET/KEY`, once it is open: under the bucket's own name, and as the request names it.
-    pub(super) copy_source: OnceLock<Vec<String>>,
-    /// The tags that the object will have, if they do not come from a header.
-    pub(super) new_tags: OnceLock<Tags>,
-    /// The multipart upload that the request names, if the policy depends on it.
-    pub(super) upload: OnceLock<UploadContext>,
-}
 
 /// A bucket, and who may do what in it.
 pub(crate) struct Gate<'c> {
     call: &'c Call,
     pub(crate) bucket: BucketInfo,
     pub(crate) settings: Arc<Settings>,
+    /// The version that the request addresses in this bucket.
+    pub(crate) version: Option<VersionId>,
     /// The name of the caller in this bucket, if the policy uses names.
     caller_name: Option<String>,
     evaluation: Evaluation,
@@ -67,62 +47,8 @@ struct Permission<'p> {
     /// The grant that includes the action.
     right: Action,
     key: Option<&'p ObjectKey>,
+    version: Option<&'p VersionId>,
     entry: Entry<'p>,
-}
-
-impl<'p> Permission<'p> {
-    fn new(action: &'static str, right: Action, key: Option<&'p ObjectKey>) -> Permission<'p> {
-        let entry = Entry::default();
-        Permission {
-            action,
-            right,
-            key,
-            entry,
-        }
-    }
-}
-
-impl Scene {
-    pub(crate) fn new(operation: &'static Operation, peer: Option<&Peer>, now: WallTime) -> Scene {
-        Scene {
-            operation,
-            peer: peer.copied().unwrap_or_default(),
-            now,
-            settings: OnceLock::new(),
-            caller_name: OnceLock::new(),
-            copy_source: OnceLock::new(),
-            new_tags: OnceLock::new(),
-            upload: OnceLock::new(),
-        }
-    }
-
-    /// Whether nobody can read along: the client speaks TLS, to this server or to a proxy in front of it, or is on this machine.
-    pub(super) fn is_private(&self, headers: &HeaderMap) -> bool {
-        let is_here = self.peer.address.is_none_or(|address| address.is_loopback());
-        let is_https = |scheme: &HeaderValue| scheme.as_bytes().eq_ignore_ascii_case(b"https");
-        // Who lies about it gives nothing away but a key of its own.
-        self.peer.secure || is_here || headers.get(FORWARDED_SCHEME).is_some_and(is_https)
-    }
-
-    /// The settings of the bucket that the request names.
-    pub(crate) fn settings(&self) -> Arc<Settings> {
-        self.settings.get().cloned().unwrap_or_default()
-    }
-
-    /// Records the source of a copy, before the write is authorised. `named` is the bucket in the request, which can be an alias.
-    pub(super) fn set_copy_source(&self, bucket: &BucketInfo, named: &BucketName, key: &ObjectKey) {
-        let mut names = vec![&bucket.name, named];
-        names.dedup();
-        let sources = names.iter().map(|name| format!("{name}/{}", key.as_str()));
-        // A request has one source.
-        let _ = self.copy_source.set(sources.collect());
-    }
-
-    /// Records the tags that a copy or a PutObjectTagging sets, before the write is authorised.
-    pub(super) fn set_new_tags(&self, tags: Tags) {
-        // A request has one set of tags.
-        let _ = self.new_tags.set(tags);
-    }
 }
 
 impl<'c> Gate<'c> {
@@ -154,6 +80,7 @@ impl<'c> Gate<'c> {
             call,
             bucket,
             settings,
+            version: call.version()?,
             caller_name: None,
             evaluation: Evaluation::default(),
         };
@@ -207,6 +134,7 @@ impl<'c> Gate<'c> {
             call,
             bucket: bucket.clone(),
             settings: call.scene.settings(),
+            version: call.version().unwrap_or_default(),
             caller_name: call.scene.caller_name.get().cloned(),
             evaluation: Evaluation::default(),
         }
@@ -214,6 +142,25 @@ impl<'c> Gate<'c> {
 
     pub(crate) fn rules(&self) -> &Rules {
         self.settings.rules(&self.bucket)
+    }
+
+    /// The addressed version of `key`.
+    pub(crate) fn address<'a>(&'a self, key: &'a ObjectKey) -> Address<'a> {
+        Address {
+            bucket: &self.bucket,
+            key,
+            version: self.version.as_ref(),
+        }
+    }
+
+    fn permission<'p>(&'p self, action: &'static str, right: Action, key: Option<&'p ObjectKey>) -> Permission<'p> {
+        Permission {
+            action,
+            right,
+            key,
+            version: key.and(self.version.as_ref()),
+            entry: Entry::default(),
+        }
     }
 
     /// Lets the call in if it may do everything that its operation needs. `right` is what a key must have been granted.
@@ -247,7 +194,7 @@ impl<'c> Gate<'c> {
                 .known_policy()
                 .is_some_and(|policy| policy.may_allow(caller, "PutObject"))
             || self.ask(
-                Permission::new("CreateBucket", Action::Write, None),
+                self.permission("CreateBucket", Action::Write, None),
                 Subject::None,
                 None,
             ) == Verdict::Allowed
@@ -257,28 +204,25 @@ impl<'c> Gate<'c> {
     pub(crate) async fn require_delete<S: ObjectStore>(
         &self,
         door: &Door<S>,
-        key: &ObjectKey,
-        version_id: Option<&str>,
+        object: Address<'_>,
         etag: Option<&str>,
     ) -> Result<(), Fault> {
-        let entry = Entry {
-            version_id,
-            etag,
-            prefix: None,
-        };
-        let of_version = version_id.map(|_| "DeleteObjectVersion");
-        for action in [of_version, Some("DeleteObject")] {
-            let Some(action) = action else { continue };
-            let permission = Permission {
-                entry,
-                ..Permission::new(action, Action::Write, Some(key))
-            };
-            let verdict = self.learn(door, permission).await?;
-            if verdict != Verdict::Allowed {
-                return Err(self.refuse(action, Some(key), &verdict));
+        let mut permission = self.permission("DeleteObject", Action::Write, Some(object.key));
+        (permission.version, permission.entry.etag) = (object.version, etag);
+        match self.learn(door, permission).await? {
+            Verdict::Allowed => Ok(()),
+            verdict => {
+                let action = object.version.map_or("DeleteObject", |_| "DeleteObjectVersion");
+                Err(self.refuse(action, Some(object.key), &verdict))
             }
         }
-        Ok(())
+    }
+
+    /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes that.
+    pub(crate) async fn may_bypass<S: ObjectStore>(&self, door: &Door<S>, object: Address<'_>) -> Result<bool, Fault> {
+        let mut permission = self.permission("BypassGovernanceRetention", Action::Administer, Some(object.key));
+        permission.version = object.version;
+        Ok(self.learn(door, permission).await? == Verdict::Allowed)
     }
 
     /// Refuses the call unless it may do `action`, whatever the object has to say in it.
@@ -289,10 +233,10 @@ impl<'c> Gate<'c> {
         right: Action,
         key: Option<&ObjectKey>,
     ) -> Result<(), Fault> {
-        let mut verdict = self.learn(door, Permission::new(action, right, key)).await?;
+        let mut verdict = self.learn(door, self.permission(action, right, key)).await?;
         if verdict == Verdict::Refused(Refusal::NoRule) && OF_UPLOADS.contains(&action) {
             verdict = self
-                .learn(door, Permission::new("PutObject", Action::Write, key))
+                .learn(door, self.permission("PutObject", Action::Write, key))
                 .await?;
         }
         // Who may write an object by the list of the bucket says who else has rights to it.
@@ -314,7 +258,7 @@ impl<'c> Gate<'c> {
         right: Action,
         key: Option<&ObjectKey>,
     ) -> Result<bool, Fault> {
-        Ok(self.learn(door, Permission::new(action, right, key)).await? == Verdict::Allowed)
+        Ok(self.learn(door, self.permission(action, right, key)).await? == Verdict::Allowed)
     }
 
     /// The verdict on `action`; the object is looked up if it depends on that.
@@ -328,14 +272,25 @@ impl<'c> Gate<'c> {
         if early != Verdict::Depends {
             return Ok(early);
         }
-        match door.store.head_object(&self.bucket, key).await {
+        let address = Address {
+            version: permission.version,
+            ..self.address(key)
+        };
+        match address.head(&door.store).await {
             Ok(info) => Ok(ask(subject(&info), Some(&info))),
-            Err(StoreError::NoSuchKey) => match ask(Subject::None, None) {
-                Verdict::Refused(_) if right == Action::Read && self.lists(key) => Err(Code::NoSuchKey.into()),
+            Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => match ask(Subject::None, None)
+            {
+                Verdict::Refused(_) if right == Action::Read && self.lists(key) => Err(self.about_key(error, key)),
                 verdict @ (Verdict::Allowed | Verdict::Refused(_) | Verdict::Depends) => Ok(verdict),
             },
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Whether the call may also do `action` on an object that it has read.
+    pub(crate) fn may_read(&self, action: &'static str, key: &ObjectKey, info: &ObjectInfo) -> bool {
+        let permission = self.permission(action, Action::Read, Some(key));
+        self.ask(permission, subject(info), Some(info)) == Verdict::Allowed
     }
 
     /// Reads an object that `find` finds, if the call may. Who may neither read nor list does not learn whether it exists.
@@ -347,7 +302,7 @@ impl<'c> Gate<'c> {
         find: Pin<&mut impl Future<Output = Result<T, StoreError>>>,
         info: impl FnOnce(&T) -> &ObjectInfo,
     ) -> Result<T, Fault> {
-        let permission = Permission::new("GetObject", Action::Read, Some(key));
+        let permission = self.permission("GetObject", Action::Read, Some(key));
         let ask = |subject: Subject<'_>, object: Option<&ObjectInfo>| self.ask(permission, subject, object);
         let early = ask(Subject::Unknown, None);
         if matches!(early, Verdict::Refused(_)) && !self.lists(key) {
@@ -367,31 +322,58 @@ impl<'c> Gate<'c> {
 
     /// An error of the store about an object. Who may not list a bucket does not learn what is not in it either.
     pub(crate) fn about_key(&self, error: StoreError, key: &ObjectKey) -> Fault {
-        match Fault::from(error) {
-            fault if fault.code != Code::NoSuchKey => fault,
-            fault if self.lists(key) => fault.field("Key", key.as_str()),
-            _ => Code::AccessDenied.into(),
+        match is_missing(&error) && !self.lists(key) {
+            true => Code::AccessDenied.into(),
+            false => self.describe(error, key, self.version.is_some()),
+        }
+    }
+
+    /// An error of the store about the tags or the lock of an object. As on AWS, these operations are not allowed on a delete
+    /// marker even if the request has no version ID.
+    pub(crate) fn about_subresource(&self, error: StoreError, key: &ObjectKey) -> Fault {
+        self.describe(error, key, true)
+    }
+
+    fn describe(&self, error: StoreError, key: &ObjectKey, addresses_marker: bool) -> Fault {
+        match error {
+            StoreError::DeleteMarker { version, modified } if addresses_marker => Fault::new(Code::MethodNotAllowed)
+                .field("Method", self.call.scene.operation.method)
+                .field("ResourceType", "DeleteMarker")
+                .header("allow", "DELETE")
+                .header("last-modified", clock::http(modified))
+                .header(DELETE_MARKER, "true")
+                .header(VERSION_ID, version.as_str()),
+            StoreError::NoSuchVersion if self.rules().is_versioned => Fault::from(error)
+                .field("Key", key.as_str())
+                .field("VersionId", self.version.as_ref().map_or("", VersionId::as_str)),
+            StoreError::NoSuchVersion => Fault::new(Code::NoSuchKey).field("Key", key.as_str()),
+            _ if is_missing(&error) => Fault::from(error).field("Key", key.as_str()),
+            _ => error.into(),
         }
     }
 
     /// Whether the call could list the bucket and see whether `key` is there.
     fn lists(&self, key: &ObjectKey) -> bool {
-        let mut permission = Permission::new("ListBucket", Action::Read, None);
+        let mut permission = self.permission("ListBucket", Action::Read, None);
         permission.entry.prefix = Some(key.as_str());
         self.question(permission, Subject::None, None) == Verdict::Allowed
     }
 
     /// The verdict on an action, together with the other actions that stand for it in this request.
     fn ask(&self, permission: Permission<'_>, subject: Subject<'_>, object: Option<&ObjectInfo>) -> Verdict {
-        let verdict = self.question(permission, subject, object);
+        let ask = |action| self.question(Permission { action, ..permission }, subject, object);
+        let of_version = permission.version.map(|_| actions::of_version(permission.action));
+        let of_version = of_version.filter(|action| *action != permission.action);
+        if let Some(action) = of_version.filter(|_| self.rules().is_versioned) {
+            return ask(action);
+        }
+        let verdict = ask(permission.action);
         if matches!(verdict, Verdict::Refused(Refusal::Denied(_)) | Verdict::Depends) {
             return verdict;
         }
-        let ask = |action| self.question(Permission { action, ..permission }, subject, object);
-        // The only version is the object itself, so what is denied to one is denied to both.
-        let versioned = self.call.query.text("versionId").is_some() && permission.key == self.call.target.key();
-        if versioned && actions::of_version(permission.action) != permission.action {
-            return ask(actions::of_version(permission.action));
+        // Without versioning, the only version is the object itself, so what is denied to one is denied to both.
+        if let Some(action) = of_version {
+            return ask(action);
         }
         let (operation, policy) = (self.call.scene.operation.name, self.rules().known_policy());
         if policy.is_some_and(|policy| actions::is_of_minio(operation) && policy.covers(operation)) {
@@ -419,8 +401,10 @@ impl<'c> Gate<'c> {
             action,
             right,
             key,
-            entry,
+            version,
+            mut entry,
         } = permission;
+        entry.version_id = version.map(VersionId::as_str);
         let question = Question {
             bucket: &self.bucket,
             rules: self.rules(),
@@ -437,7 +421,8 @@ impl<'c> Gate<'c> {
     }
 
     /// The client learns that it may not; the operator can learn why.
-    pub(crate) fn refuse(&self, action: &str, key: Option<&ObjectKey>, verdict: &Verdict) -> Fault {
+    pub(crate) fn refuse(&self, action: &'static str, key: Option<&ObjectKey>, verdict: &Verdict) -> Fault {
+        let action = self.version.as_ref().map_or(action, |_| actions::of_version(action));
         let rule = match verdict {
             Verdict::Refused(refusal) => refusal.to_string(),
             Verdict::Allowed | Verdict::Depends => "the decision depends on an object that was not read".to_owned(),
@@ -450,6 +435,13 @@ impl<'c> Gate<'c> {
         }
         Code::AccessDenied.into()
     }
+}
+
+fn is_missing(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }
+    )
 }
 
 fn subject(info: &ObjectInfo) -> Subject<'_> {

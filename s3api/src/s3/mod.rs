@@ -1,5 +1,6 @@
 //! The operations of S3: who may call them, and one function for each that is served.
 
+mod address;
 pub(crate) mod call;
 pub(crate) mod config;
 pub(crate) mod door;
@@ -7,4 +8,5 @@ mod facts;
 pub(crate) mod gate;
 pub(crate) mod ops;
 pub(crate) mod refusals;
+pub(crate) mod scene;
 mod upload_context;

@@ -9,6 +9,7 @@ use crate::access::acl::{ACL, Acl};
 use crate::access::facts::UPLOAD_HEADERS;
 use crate::http::headers;
 use crate::object::Metadata;
+use crate::routing::headers::LOCK;
 use crate::tags::{Tag, Tags};
 
 /// The entry of [`Metadata::beside`] with the headers. Clients never see it.
@@ -47,6 +48,8 @@ fn implied(metadata: &Metadata) -> Tags {
         ACL => Acl::parse(stored(ACL)?)?.canned_name(),
         "x-amz-storage-class" => metadata.storage_class.as_deref(),
         "x-amz-website-redirect-location" => metadata.website_redirect_location.as_deref(),
+        // A store can add the default retention, so the metadata does not show which of these were sent.
+        _ if LOCK.contains(&name) => None,
         _ => stored(name),
     })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::exposure::public_through;
+use super::versioning::Versioning;
 use super::{Setting, Settings};
 use crate::access::acl::Acl;
 use crate::access::policy::Policy;
@@ -47,6 +48,7 @@ impl Rules {
         let ownership = settings.get(Setting::Ownership);
         let enforced = Ownership::BucketOwnerEnforced;
         Rules {
+            is_versioned: settings.versioning() != Versioning::Unversioned,
             policy,
             block: block.map_or(Block::default(), |text| Block::parse(text).unwrap_or(Block::ALL)),
             ownership: ownership.map(|text| Ownership::parse(text).unwrap_or(enforced)),

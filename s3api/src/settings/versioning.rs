@@ -2,7 +2,7 @@
 
 use crate::error::StoreError;
 use crate::http::fault::{Code, Fault};
-use crate::http::xml::schema::{choice, group, int};
+use crate::http::xml::schema::{choice, group, int, opaque};
 use crate::http::xml::{self, Element, Schema, Writer};
 use crate::object::Timestamp;
 use crate::object::lock::{Mode, Retention};
@@ -37,6 +37,7 @@ const DEFAULT_RETENTION: Schema = group(
         choice("Mode", &["GOVERNANCE", "COMPLIANCE"]).required(),
         int("Days"),
         int("Years"),
+        opaque("DefaultEventHold"),
     ],
 );
 
@@ -156,6 +157,9 @@ impl DefaultRetention {
     }
 
     fn parse(element: &Element) -> Result<DefaultRetention, Fault> {
+        if element.has("DefaultEventHold") {
+            return Err(Fault::not_implemented("An event hold"));
+        }
         let malformed = |cause| xml::malformed("ObjectLockConfiguration/Rule/DefaultRetention", cause);
         let count = |unit: &str, count: i64, max: u32| {
             let valid = u32::try_from(count).ok().filter(|count| (1..=max).contains(count));

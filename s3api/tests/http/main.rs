@@ -14,3 +14,4 @@ mod rights;
 mod settings;
 mod surface;
 mod tagging;
+mod versions;

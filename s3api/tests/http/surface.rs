@@ -61,16 +61,10 @@ async fn asking_for_what_is_so_already_succeeds() {
         format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}</{root}>")
     };
     let status = |value| format!("<Status>{value}</Status>");
-    let (versions, speed) = ("VersioningConfiguration", "AccelerateConfiguration");
+    let speed = "AccelerateConfiguration";
     let payment = "RequestPaymentConfiguration";
     // What succeeds, with which status, and what of the same kind would change something.
     let cases = [
-        (
-            "/bucket?versioning",
-            xml(versions, &status("Suspended")),
-            200,
-            xml(versions, &status("Enabled")),
-        ),
         (
             "/bucket?accelerate",
             xml(speed, &status("Suspended")),
@@ -221,7 +215,7 @@ async fn each_refusal_is_logged_once_with_the_program() {
     tracing::callsite::rebuild_interest_cache();
     let server = Server::start().await;
     let put = |path: &str, program: &str| Call::new("PUT", path).unsigned("user-agent", program);
-    let lock = |program| put("/bucket/key", program).header("x-amz-object-lock-mode", "COMPLIANCE");
+    let lock = |program| put("/bucket/key", program).header("x-amz-write-offset-bytes", "3");
     for program in ["first/1.0", "second/1.0"] {
         lock(program).send(&server).await.expect(501, "NotImplemented");
     }
@@ -242,7 +236,7 @@ async fn each_refusal_is_logged_once_with_the_program() {
     let lines: Vec<&str> = text.lines().filter(|line| line.contains("/1.0\"")).collect();
     assert_eq!(lines.len(), 3, "{text}");
     for (line, words) in lines.iter().zip([
-        "program=\"first/1.0\" refusal=\"The header x-amz-object-lock-mode of PutObject is not implemented.\"",
+        "program=\"first/1.0\" refusal=\"The header x-amz-write-offset-bytes of PutObject is not implemented.\"",
         "program=\"third/1.0\" refusal=\"PutBucketAnalyticsConfiguration is not implemented.\"",
         "program=\"fourth/1.0\" refusal=\"The parameter x\\nERROR of PutObject is not implemented.\"",
     ]) {

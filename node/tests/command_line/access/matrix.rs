@@ -57,6 +57,7 @@ const S3_OPERATIONS: &[Rule] = &[
         "DeleteObjects", "PostObject", "PutObjectAcl", "PutObjectAnnotation", "PutObjectTagging", "UploadPartCopy",
         "UploadPart", "CopyObject", "PutObject", "AbortMultipartUpload", "DeleteObjectAnnotation",
         "DeleteObjectTagging", "DeleteObject", "CreateMultipartUpload", "CompleteMultipartUpload",
+        "PutObjectLegalHold", "PutObjectRetention",
     ]),
     (&[Owner], &[
         "PutBucketAccelerateConfiguration", "PutBucketAcl", "PutBucketCors", "PutBucketEncryption",
@@ -66,17 +67,17 @@ const S3_OPERATIONS: &[Rule] = &[
         "DeleteBucketCors", "DeleteBucketEncryption", "DeleteBucketIntelligentTieringConfiguration",
         "DeleteBucketInventoryConfiguration", "DeleteBucketLifecycle", "DeleteBucketMetricsConfiguration",
         "DeleteBucketOwnershipControls", "DeleteBucketPolicy", "DeleteBucketReplication", "DeleteBucketTagging",
-        "DeleteBucketWebsite", "DeletePublicAccessBlock", "DeleteBucket",
+        "DeleteBucketWebsite", "DeletePublicAccessBlock", "DeleteBucket", "PutObjectLockConfiguration",
     ]),
     // Not implemented.
     (&[], &[
         "GetBucketMetadataTableConfiguration", "CreateSession", "PutBucketAbac", "PutBucketAnalyticsConfiguration",
         "PutBucketIntelligentTieringConfiguration", "PutBucketInventoryConfiguration",
-        "PutBucketMetricsConfiguration", "PutBucketReplication", "PutObjectLockConfiguration",
+        "PutBucketMetricsConfiguration", "PutBucketReplication",
         "UpdateBucketMetadataAnnotationTableConfiguration", "UpdateBucketMetadataInventoryTableConfiguration",
         "UpdateBucketMetadataJournalTableConfiguration", "DeleteBucketMetadataConfiguration",
         "DeleteBucketMetadataTableConfiguration", "CreateBucketMetadataConfiguration",
-        "CreateBucketMetadataTableConfiguration", "GetObjectTorrent", "PutObjectLegalHold", "PutObjectRetention",
+        "CreateBucketMetadataTableConfiguration", "GetObjectTorrent",
         "RenameObject", "UpdateObjectEncryption", "RestoreObject", "SelectObjectContent",
     ]),
 ];

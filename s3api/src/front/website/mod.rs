@@ -44,12 +44,13 @@ use crate::http::intake::{Intake, Prospect};
 use crate::http::notes::Entry;
 use crate::http::uri::{self, Query, Target};
 use crate::object::ObjectKey;
+use crate::routing::headers::LOCK;
 use crate::routing::operation::Operation;
 use crate::s3::call::Call;
 use crate::s3::config::{FrontDoorConfig, Served};
 use crate::s3::door::Door;
-use crate::s3::gate::{FORWARDED_SCHEME, Scene};
 use crate::s3::ops;
+use crate::s3::scene::{FORWARDED_SCHEME, Scene};
 use crate::settings::cors::PageRequest;
 use crate::settings::website::{Pages, Website};
 use crate::settings::{Setting, Settings};
@@ -278,7 +279,7 @@ impl<S: ObjectStore> Websites<S> {
         }
         match self.0.door.store.head_object(visit.bucket, &key).await {
             Ok(_) => Ok(true),
-            Err(StoreError::NoSuchKey) => Ok(false),
+            Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
@@ -334,7 +335,12 @@ impl<S: ObjectStore> Websites<S> {
             headers.extend(visit.parts.headers.get(&name).map(|value| (name, value.clone())));
         }
         let (operation, call) = self.call(visit, &key, headers, Caller::Key(visit.bucket.owner.clone()))?;
-        ops::run(&self.0.door, operation, call).await
+        let mut answer = ops::run(&self.0.door, operation, call).await?;
+        // The owner may read the lock of an object, but a visitor may not.
+        for name in LOCK {
+            answer.headers.remove(*name);
+        }
+        Ok(answer)
     }
 
     /// The request for an object that `caller` would send.

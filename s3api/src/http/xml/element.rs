@@ -155,7 +155,7 @@ impl Value {
 }
 
 /// Parses `YYYY-MM-DDTHH:MM:SS`, an optional fraction, and `Z` or an offset.
-fn parse_rfc3339(text: &str) -> Option<Timestamp> {
+pub(crate) fn parse_rfc3339(text: &str) -> Option<Timestamp> {
     let (local, rest) = text.split_at_checked("2040-01-01T00:00:00".len())?;
     let local = format!("{}Z", local.replace([' ', 't'], "T"));
     let time = clock::parse_compact(&local.replace(['-', ':'], ""))?;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
 
-use super::read::{about_key, check_version};
+use super::read::about_key;
+use super::response::with_version;
 use super::{action, owner_in};
 use crate::access::acl::{ACL, Acl, AclGrant, Grantee, Permission};
 use crate::access::{Ownership, Rules};
@@ -18,6 +19,7 @@ use crate::http::xml::{self, Element, Schema, document, escape};
 use crate::object::{BesideChange, Metadata};
 use crate::routing::headers::{FULL_CONTROL, READ, READ_ACP, WRITE, WRITE_ACP};
 use crate::routing::operation::Operation;
+use crate::s3::address::Address;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
@@ -205,23 +207,38 @@ pub(crate) async fn answer<S: ObjectStore>(
     call: Call,
 ) -> Result<Answer, Fault> {
     let bucket = call.bucket(door, action(operation)).await?;
-    check_version(&call)?;
     let settings = door.store.settings(&bucket).await?;
     let rules = settings.rules(&bucket);
-    let kept = match call.target.key() {
-        None => settings.get(Setting::Acl).map(str::to_owned),
-        Some(key) => {
-            let found = door.store.head_object(&bucket, key).await;
-            let mut info = found.map_err(|error| about_key(error, &call, &bucket))?;
-            info.metadata.beside.remove(ACL)
-        }
+    let (key, version) = (call.target.key().cloned(), call.version()?);
+    let address = key.as_ref().map(|key| Address {
+        bucket: &bucket,
+        key,
+        version: version.as_ref(),
+    });
+    let object = match address {
+        Some(address) => Some(
+            address
+                .head(&door.store)
+                .await
+                .map_err(|error| about_key(error, &call, &bucket))?,
+        ),
+        None => None,
     };
+    let kept = match &object {
+        Some(info) => info.metadata.beside.get(ACL).cloned(),
+        None => settings.get(Setting::Acl).map(str::to_owned),
+    };
+    let respond = |answer| object.iter().fold(answer, with_version);
     if operation.method == "GET" {
         let acl = kept.as_deref().filter(|_| rules.uses_lists()).and_then(Acl::parse);
-        let is_open = call.target.key().is_some() && bucket.is_public();
-        return Ok(Answer::xml(shown(&bucket, acl.unwrap_or_else(Acl::private), is_open)));
+        let is_open = key.is_some() && bucket.is_public() && !(version.is_some() && rules.is_versioned);
+        return Ok(respond(Answer::xml(shown(
+            &bucket,
+            acl.unwrap_or_else(Acl::private),
+            is_open,
+        ))));
     }
-    let (origin, key) = (call.origin()?, call.target.key().cloned());
+    let origin = call.origin()?;
     let owner = kept.as_deref().and_then(Acl::parse).and_then(|acl| acl.owner);
     let in_headers = named(&call.headers)?;
     let document = call.body.document(&call.headers, door.config.xml_max_bytes).await?;
@@ -238,10 +255,10 @@ pub(crate) async fn answer<S: ObjectStore>(
     acl.owner = owner;
     let text = text(&acl);
     if text != kept {
-        match key {
-            Some(key) => {
+        match address {
+            Some(address) => {
                 let change = BesideChange::from([(ACL.to_owned(), text)]);
-                door.store.change_beside(&origin, &bucket, &key, change).await?;
+                address.change_beside(&door.store, &origin, change).await?;
             }
             None => {
                 let change = SettingsChange::from([(Setting::Acl, text)]);
@@ -249,7 +266,7 @@ pub(crate) async fn answer<S: ObjectStore>(
             }
         }
     }
-    Ok(Answer::empty(StatusCode::OK))
+    Ok(respond(Answer::empty(StatusCode::OK)))
 }
 
 /// Reads the document that sets the list of what `of` owns.

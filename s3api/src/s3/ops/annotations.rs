@@ -2,9 +2,9 @@
 //! them when their object is copied.
 
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use hyper::header::{CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED};
 
-use super::read::{about_key, check_version};
+use super::read::about_key;
 use super::response::with_checksum;
 use super::settings::encryption::with_encryption;
 use super::{action, list};
@@ -16,10 +16,11 @@ use crate::http::clock::{self, WallTime};
 use crate::http::fault::{Code, Fault};
 use crate::http::headers;
 use crate::http::xml::{document, escape};
-use crate::object::ObjectKey;
 use crate::object::condition::WriteCondition;
+use crate::object::version::VersionId;
 use crate::routing::headers::OBJECT_IF_MATCH;
 use crate::routing::operation::Operation;
+use crate::s3::address::Address;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
@@ -30,6 +31,7 @@ use crate::store::annotations::{
 use crate::store::{ObjectReader, ObjectStore};
 
 const DIRECTIVE: &str = "x-amz-object-annotation-directive";
+const OBJECT_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-object-version-id");
 const PREFIX: &str = "annotation-prefix";
 const LIMIT: &str = "max-annotation-results";
 
@@ -39,28 +41,39 @@ pub(crate) async fn answer<S: ObjectStore>(
     call: Call,
 ) -> Result<Answer, Fault> {
     let bucket = call.bucket(door, action(operation)).await?;
-    check_version(&call)?;
-    match operation.name {
-        "PutObjectAnnotation" => put(door, call, &bucket).await,
-        "GetObjectAnnotation" => get(door, &call, &bucket).await,
-        "ListObjectAnnotations" => list(door, &call, &bucket).await,
-        _ => delete(door, &call, &bucket).await,
+    let (key, mut version) = (call.object()?, call.version()?);
+    if version.is_none() && Gate::again(&call, &bucket).rules().is_versioned {
+        // The response names the version, so the operation must apply to exactly that one.
+        let current = door.store.head_object(&bucket, &key).await;
+        version = VersionId::of(&current.map_err(|error| about_key(error, &call, &bucket))?.metadata);
     }
+    let object = Address {
+        bucket: &bucket,
+        key: &key,
+        version: version.as_ref(),
+    };
+    let answer = match operation.name {
+        "PutObjectAnnotation" => put(door, call, object).await,
+        "GetObjectAnnotation" => get(door, &call, object).await,
+        "ListObjectAnnotations" => list(door, &call, object).await,
+        _ => delete(door, &call, object).await,
+    };
+    Ok(answer?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
 }
 
-async fn put<S: ObjectStore>(door: &Door<S>, mut call: Call, bucket: &BucketInfo) -> Result<Answer, Fault> {
-    let (key, origin) = (call.object()?, call.origin()?);
+async fn put<S: ObjectStore>(door: &Door<S>, mut call: Call, object: Address<'_>) -> Result<Answer, Fault> {
+    let origin = call.origin()?;
     let put = PutAnnotation {
         name: name(&call)?,
         object: condition(&call)?,
     };
     let name = put.name.clone();
     let text = text(&mut call).await?;
-    let put = door.store.put_annotation(&origin, bucket, &key, put, text).await;
-    let info = put.map_err(|error| about_key(error, &call, bucket))?;
+    let put = object.put_annotation(&door.store, &origin, put, text).await;
+    let info = put.map_err(|error| about_key(error, &call, object.bucket))?;
     let content = format!(
         "<Key>{}</Key><AnnotationName>{name}</AnnotationName>",
-        escape(key.as_str())
+        escape(object.key.as_str())
     );
     let answer = Answer::xml(document("PutObjectAnnotationResult", &content)).header(ETAG, info.etag.to_string());
     Ok(with_encryption(with_checksum(answer, &info), &info.metadata))
@@ -92,10 +105,10 @@ async fn text(call: &mut Call) -> Result<Body, Fault> {
     }
 }
 
-async fn get<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) -> Result<Answer, Fault> {
-    let (key, name) = (call.object()?, name(call)?);
-    let found = door.store.get_annotation(bucket, &key, &name).await;
-    let mut text = found.map_err(|error| about_key(error, call, bucket))?;
+async fn get<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
+    let name = name(call)?;
+    let found = object.get_annotation(&door.store, &name).await;
+    let mut text = found.map_err(|error| about_key(error, call, object.bucket))?;
     annotations::unlock(&door.store, &mut text).await?;
     let info = text.info();
     let mut answer = Answer::empty(StatusCode::OK)
@@ -112,8 +125,7 @@ async fn get<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) -
     Ok(Answer { content, ..answer })
 }
 
-async fn list<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) -> Result<Answer, Fault> {
-    let key = call.object()?;
+async fn list<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
     let prefix = call.query.text(PREFIX).unwrap_or_default();
     if prefix.len() > NAME_MAX_BYTES || !annotations::has_characters_of_names(prefix) {
         return Err(Code::InvalidPrefix.into());
@@ -133,8 +145,8 @@ async fn list<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) 
         after: token.map(list::decode_token).transpose()?,
         limit: limit as usize,
     };
-    let page = door.store.list_annotations(bucket, &key, scan).await;
-    let AnnotationPage { entries, resume } = page.map_err(|error| about_key(error, call, bucket))?;
+    let page = object.list_annotations(&door.store, scan).await;
+    let AnnotationPage { entries, resume } = page.map_err(|error| about_key(error, call, object.bucket))?;
     let element = |name: &str, value: Option<String>| {
         let value = value.map(|value| format!("<{name}>{}</{name}>", escape(&value)));
         value.unwrap_or_default()
@@ -142,8 +154,8 @@ async fn list<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) 
     let count = entries.len().to_string();
     let entries: String = entries.iter().map(entry).collect();
     let content = [
-        element("Bucket", Some(bucket.name.to_string())),
-        element("Key", Some(key.as_str().to_owned())),
+        element("Bucket", Some(object.bucket.name.to_string())),
+        element("Key", Some(object.key.as_str().to_owned())),
         element("AnnotationPrefix", call.query.text(PREFIX).map(str::to_owned)),
         element("MaxAnnotationResults", Some(limit.to_string())),
         element("AnnotationCount", Some(count)),
@@ -167,11 +179,11 @@ fn entry(Annotation { name, info }: &Annotation) -> String {
     )
 }
 
-async fn delete<S: ObjectStore>(door: &Door<S>, call: &Call, bucket: &BucketInfo) -> Result<Answer, Fault> {
-    let (key, origin) = (call.object()?, call.origin()?);
+async fn delete<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
+    let origin = call.origin()?;
     let (name, condition) = (name(call)?, condition(call)?);
-    let deleted = door.store.delete_annotation(&origin, bucket, &key, &name, condition);
-    deleted.await.map_err(|error| about_key(error, call, bucket))?;
+    let deleted = object.delete_annotation(&door.store, &origin, &name, condition);
+    deleted.await.map_err(|error| about_key(error, call, object.bucket))?;
     Ok(Answer::empty(StatusCode::NO_CONTENT))
 }
 
@@ -199,7 +211,7 @@ fn condition(call: &Call) -> Result<WriteCondition, Fault> {
 pub(super) async fn of_copy<S: ObjectStore>(
     door: &Door<S>,
     call: &Call,
-    (source, from): &(BucketInfo, ObjectKey),
+    source: Address<'_>,
     to: &BucketInfo,
 ) -> Result<AnnotationDirective, Fault> {
     match headers::text(&call.headers, DIRECTIVE)? {
@@ -207,20 +219,18 @@ pub(super) async fn of_copy<S: ObjectStore>(
         Some("EXCLUDE") => return Ok(AnnotationDirective::Exclude),
         Some(other) => return Err(Fault::argument(DIRECTIVE, other, "Unknown annotation directive.")),
     }
-    let (source_gate, gate) = (
-        Gate::find(call, door, &source.name, "x-amz-source-expected-bucket-owner").await?,
+    let (mut source_gate, gate) = (
+        Gate::find(call, door, &source.bucket.name, "x-amz-source-expected-bucket-owner").await?,
         Gate::again(call, to),
     );
+    source_gate.version = source.version.cloned();
     let (read, write) = ("GetObjectAnnotation", "PutObjectAnnotation");
-    if source_gate.allows(door, read, Action::Read, Some(from)).await?
+    if source_gate.allows(door, read, Action::Read, Some(source.key)).await?
         && gate.allows(door, write, Action::Write, call.target.key()).await?
     {
         return Ok(AnnotationDirective::Copy);
     }
-    let some = door
-        .store
-        .list_annotations(source, from, AnnotationScan::first(1))
-        .await?;
+    let some = source.list_annotations(&door.store, AnnotationScan::first(1)).await?;
     match some.entries.is_empty() {
         true => Ok(AnnotationDirective::Exclude),
         false => Err(Code::AccessDenied.into()),

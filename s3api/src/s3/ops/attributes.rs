@@ -2,8 +2,7 @@
 
 use hyper::header::{HeaderMap, LAST_MODIFIED};
 
-use super::read::{about_key, check_version};
-use super::response::write_part_checksum;
+use super::response::{with_version, write_part_checksum};
 use super::settings::encryption;
 use crate::bucket::Action;
 use crate::checksum::without_parts;
@@ -38,13 +37,14 @@ pub(crate) async fn get<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<An
         after: number(&call.headers, MARKER)?.unwrap_or(0),
         limit: number(&call.headers, MAX_PARTS)?.map_or(PARTS_MAX, |limit| PARTS_MAX.min(limit as usize)),
     };
-    let bucket = call.bucket(door, Action::Read).await?;
-    check_version(&call)?;
-    let found = encryption::head(door, &call, &bucket, &call.object()?).await;
-    let info = found.map_err(|error| about_key(error, &call, &bucket))?;
+    let (gate, key) = (call.gate(door).await?, call.object()?);
+    gate.admit(door, Action::Read).await?;
+    let found = encryption::head(door, &call, gate.address(&key)).await;
+    let info = found.map_err(|error| gate.about_key(error, &key))?;
     encryption::admit(door, &call, &info).await?;
     let modified = clock::http(info.modified);
-    Ok(Answer::xml(document(&info, &wanted, page)).header(LAST_MODIFIED, modified))
+    let answer = Answer::xml(document(&info, &wanted, page)).header(LAST_MODIFIED, modified);
+    Ok(with_version(answer, &info))
 }
 
 /// The header may be sent several times, and name several attributes each time.

@@ -4,6 +4,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, LOCATION};
 
 use super::response::write_identity;
+use super::settings::versioning;
 use super::{acl, tagging};
 use crate::access::{Ownership, Rules};
 use crate::bucket::{AccessKey, Action, BucketCreation, BucketInfo};
@@ -87,6 +88,7 @@ pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Re
     }
     let name = call.target.bucket().ok_or(Code::InvalidURI)?.clone();
     let mut settings = settings(door, &call.headers, &origin.caller).await?;
+    settings.append(&mut versioning::of_new_bucket(door, &call.headers)?);
     let document = call
         .take_body()
         .document(&call.headers, door.config.xml_max_bytes)
@@ -102,7 +104,7 @@ pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Re
     }
     let bucket = match door.store.create_bucket(&origin, &name).await {
         Err(StoreError::BucketAlreadyOwnedByYou) if door.config.region == FIRST_REGION => {
-            Ok(again(door, &call, &settings).await?)
+            Ok(again(door, &call, &mut settings).await?)
         }
         created => created,
     };
@@ -130,9 +132,19 @@ async fn creation_refusal<S: ObjectStore>(door: &Door<S>, call: &Call) -> Fault 
 }
 
 /// The bucket that the caller has already, if its rules let the caller change these settings of it.
-async fn again<S: ObjectStore>(door: &Door<S>, call: &Call, settings: &SettingsChange) -> Result<BucketInfo, Fault> {
+async fn again<S: ObjectStore>(
+    door: &Door<S>,
+    call: &Call,
+    settings: &mut SettingsChange,
+) -> Result<BucketInfo, Fault> {
     let gate = call.gate(door).await?;
+    if gate.settings.object_lock().is_some() {
+        // Keeps the default retention.
+        settings.retain(|setting, _| ![Setting::Versioning, Setting::ObjectLock].contains(setting));
+    }
     for (setting, action) in [
+        (Setting::Versioning, "PutBucketVersioning"),
+        (Setting::ObjectLock, "PutBucketObjectLockConfiguration"),
         (Setting::Acl, "PutBucketAcl"),
         (Setting::Ownership, "PutBucketOwnershipControls"),
         (Setting::Tagging, "PutBucketTagging"),

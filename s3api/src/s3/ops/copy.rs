@@ -3,14 +3,14 @@
 use std::future::ready;
 use std::pin::pin;
 
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName};
 
 use super::multipart::target;
 use super::read::now;
-use super::response::{write_object_checksum, write_part_checksum};
+use super::response::{with_new_version, write_object_checksum, write_part_checksum};
 use super::settings::encryption;
 use super::settings::lifecycle::with_end;
-use super::{acl, annotations, metadata, tagging};
+use super::{acl, annotations, lock, metadata, tagging};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::encryption::{BodyKey, Seal};
@@ -21,12 +21,16 @@ use crate::http::uri::{self, Target};
 use crate::http::xml::Writer;
 use crate::http::{headers, range};
 use crate::object::condition::ReadVerdict;
+use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
+use crate::s3::address::{Address, parse_version};
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
 use crate::store::{CopyObject, ObjectReader, ObjectStore};
 use crate::tags::Tags;
+
+const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 
 /// How the headers begin that give a copy something of its own.
 const REPLACING: [&str; 7] = [
@@ -40,7 +44,14 @@ const REPLACING: [&str; 7] = [
 ];
 
 pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let (from, source, encryption) = open_source(door, &call).await?;
+    let opened = open_source(door, &call).await?;
+    let from = Address {
+        bucket: &opened.bucket,
+        key: &opened.key,
+        version: opened.version.as_ref(),
+    };
+    let (source, encryption) = (opened.reader, opened.encryption);
+    let source_version = VersionId::of(&source.info().metadata);
     let bucket = call.bucket(door, Action::Write).await?;
     let (key, origin) = (call.object()?, call.origin()?);
     if source.info().size > PUT_MAX_BYTES {
@@ -49,18 +60,21 @@ pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
         );
         return Err(Fault::with(Code::InvalidRequest, text));
     }
+    // Copying a version onto its own key restores it, which is a change.
+    let onto_itself = (from.bucket, from.key, from.version) == (&bucket, &key, None);
     let mut metadata = tagging::of_copy(
         &call.headers,
         &source.info().metadata,
-        metadata(&call, source.info(), (&from.0, &from.1) == (&bucket, &key))?,
+        metadata(&call, source.info(), onto_itself)?,
     )?;
     acl::own(&call, &bucket, &mut metadata)?;
+    lock::apply_headers(door, &call, &bucket, &mut metadata).await?;
     let copy = CopyObject {
         key: encryption::seal_copy(door, &call, &bucket, &mut metadata, encryption).await?,
         metadata,
         condition: headers::write_condition(&call.headers)?,
         checksum: headers::algorithm(&call.headers, "x-amz-checksum-algorithm")?,
-        annotations: annotations::of_copy(door, &call, &from, &bucket).await?,
+        annotations: annotations::of_copy(door, &call, from, &bucket).await?,
     };
     let info = door.store.copy_object(&origin, source, &bucket, &key, copy).await?;
     let mut writer = Writer::new("CopyObjectResult");
@@ -69,13 +83,15 @@ pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
         .etag(&info.etag)
         .time("LastModified", info.modified);
     write_object_checksum(&mut writer, &info);
-    let answer = Answer::xml(writer.finish());
-    let answer = with_end(answer, &call.scene.settings(), &key, &info);
+    let answer =
+        Answer::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
+    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
     Ok(encryption::with_encryption(answer, &info.metadata))
 }
 
 pub(crate) async fn part<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let (_, source, _) = open_source(door, &call).await?;
+    let source = open_source(door, &call).await?.reader;
+    let source_version = VersionId::of(&source.info().metadata);
     let bucket = call.bucket(door, Action::Write).await?;
     let (origin, target) = (call.origin()?, target(&call)?);
     let size = source.info().size;
@@ -97,29 +113,42 @@ pub(crate) async fn part<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<A
     let mut writer = Writer::new("CopyPartResult");
     writer.etag(&part.etag).time("LastModified", part.modified);
     write_part_checksum(&mut writer, part.checksums.first().copied());
-    let answer = Answer::xml(writer.finish());
+    let answer =
+        Answer::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
     Ok(encryption::of_part(answer, &part))
 }
 
-/// An object that is copied: where it is, opened, and its encryption.
-type Source<R> = ((BucketInfo, ObjectKey), R, Option<(Seal, BodyKey)>);
+/// The opened source of a copy.
+struct Source<R> {
+    bucket: BucketInfo,
+    key: ObjectKey,
+    /// The version that the request names, if the bucket has ever had versioning.
+    version: Option<VersionId>,
+    reader: R,
+    encryption: Option<(Seal, BodyKey)>,
+}
 
 /// Opens the source, if the caller may read it and the conditions on it hold. It comes before the target, whose policy can ask
 /// what is copied there.
 async fn open_source<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Source<S::Reader>, Fault> {
     let header = headers::text(&call.headers, "x-amz-copy-source")?.unwrap_or_default();
-    let (bucket, key) = parse_source(header)?;
-    let gate = Gate::find(call, door, &bucket, "x-amz-source-expected-bucket-owner").await?;
-    let (key, found) = match door.store.get_object(&gate.bucket, &key).await {
-        // Some clients (Go's `url.QueryEscape`) write a space as a plus; others write a plus as it is.
-        Err(StoreError::NoSuchKey) if header.contains('+') => {
-            let (_, key) = parse_source(&header.replace('+', "%20"))?;
-            let found = door.store.get_object(&gate.bucket, &key).await;
-            (key, found)
-        }
-        found => (key, found),
+    let (bucket, mut key, version) = parse_source(header)?;
+    let mut gate = Gate::find(call, door, &bucket, "x-amz-source-expected-bucket-owner").await?;
+    // Without versioning, the null version is the object itself, and s3:GetObject suffices.
+    gate.version = version.filter(|version| gate.rules().is_versioned || !version.is_null());
+    let mut found = gate.address(&key).get(&door.store).await;
+    let is_missing = match found {
+        Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
+        Err(StoreError::DeleteMarker { .. }) => gate.version.is_none(),
+        Ok(_) | Err(_) => false,
     };
-    let mut reader = gate.read(&key, pin!(ready(found)), S::Reader::info).await?;
+    // Some clients (Go's `url.QueryEscape`) write a space as a plus; others write a plus as it is.
+    if is_missing && header.contains('+') {
+        (_, key, _) = parse_source(&header.replace('+', "%20"))?;
+        found = gate.address(&key).get(&door.store).await;
+    }
+    let read = gate.read(&key, pin!(ready(found)), S::Reader::info).await;
+    let mut reader = read.map_err(about_source)?;
     let encryption = encryption::unlock(door, call, "x-amz-copy-source-", &mut reader).await?;
     call.scene.set_copy_source(&gate.bucket, &bucket, &key);
     if call.scene.operation.name == "CopyObject" {
@@ -130,16 +159,34 @@ async fn open_source<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Sour
         let copy = tagging::of_copy(&call.headers, metadata, Metadata::default())?;
         call.scene.set_new_tags(Tags::of(&copy));
     }
-    let bucket = gate.bucket;
+    let (bucket, version) = (gate.bucket, gate.version);
     let condition = headers::read_condition(&call.headers, "x-amz-copy-source-")?;
     match condition.judge_at(now(door), reader.info()) {
-        ReadVerdict::Send => Ok(((bucket, key), reader, encryption)),
+        ReadVerdict::Send => Ok(Source {
+            bucket,
+            key,
+            version,
+            reader,
+            encryption,
+        }),
         ReadVerdict::NotModified | ReadVerdict::Failed => Err(Code::PreconditionFailed.into()),
     }
 }
 
+/// The headers of a delete marker would seem to describe the destination, so they are dropped.
+fn about_source(fault: Fault) -> Fault {
+    if fault.code == Code::MethodNotAllowed {
+        let text = "The source of a copy request may not specifically refer to a delete marker by version id.";
+        return Fault::with(Code::InvalidRequest, text);
+    }
+    Fault {
+        headers: Vec::new(),
+        ..fault
+    }
+}
+
 /// `[/]bucket/key[?versionId=…]`, percent-coded.
-fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey), Fault> {
+fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Option<VersionId>), Fault> {
     let wrong = || {
         Fault::argument(
             "x-amz-copy-source",
@@ -150,13 +197,8 @@ fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey), Fa
     let (path, version) = text
         .split_once("?versionId=")
         .map_or((text, None), |(path, version)| (path, Some(version)));
-    if version.is_some_and(|version| version != "null") {
-        return Err(Fault::argument(
-            "x-amz-copy-source",
-            text,
-            "Invalid version id specified",
-        ));
-    }
+    let version = version.map(|version| parse_version("x-amz-copy-source", &uri::decode(version)?));
+    let version = version.transpose()?;
     let path = path.strip_prefix('/').unwrap_or(path);
     // Some clients code the slash behind the bucket as well.
     let path = if path.contains('/') {
@@ -165,7 +207,7 @@ fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey), Fa
         uri::encode(uri::decode(path)?.as_bytes(), b"/")
     };
     match Target::parse(&format!("/{path}"), "", None) {
-        Ok(Target::Object(bucket, key)) => Ok((bucket, key)),
+        Ok(Target::Object(bucket, key)) => Ok((bucket, key, version)),
         Ok(Target::Service | Target::Bucket(_)) => Err(wrong()),
         Err(fault) => Err(fault),
     }
@@ -183,7 +225,7 @@ fn metadata(call: &Call, source: &ObjectInfo, onto_itself: bool) -> Result<Metad
         None | Some("COPY") => Ok(Metadata {
             website_redirect_location: given.website_redirect_location,
             storage_class: given.storage_class,
-            // An access control list is never copied.
+            // The ACL, the lock and the version ID are never copied.
             beside: given.beside,
             ..source.metadata.clone()
         }),
@@ -211,14 +253,14 @@ mod tests {
     fn sources_come_in_many_forms() {
         let parse = |text| {
             parse_source(text)
-                .map(|(bucket, key)| format!("{bucket} {key}"))
+                .map(|(bucket, key, _)| format!("{bucket} {key}"))
                 .map_err(|fault| fault.code)
         };
         assert_eq!(parse("/bucket/a/b"), Ok("bucket a/b".to_owned()));
         assert_eq!(parse("bucket/a%20b%2Fc+d"), Ok("bucket a b/c+d".to_owned()));
         assert_eq!(parse("bucket%2Fa%2525"), Ok("bucket a%25".to_owned()));
         assert_eq!(parse("bucket/a?versionId=null"), Ok("bucket a".to_owned()));
-        assert_eq!(parse("bucket/a?versionId=1"), Err(Code::InvalidArgument));
+        assert_eq!(parse("bucket/a?versionId=a%2Fb"), Err(Code::InvalidArgument));
         assert_eq!(parse("bucket"), Err(Code::InvalidArgument));
         assert_eq!(parse("/"), Err(Code::InvalidArgument));
         assert_eq!(

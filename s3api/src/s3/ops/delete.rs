@@ -3,26 +3,30 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use hyper::StatusCode;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName};
 use tokio::task::yield_now;
 
-use super::read::check_version;
-use crate::bucket::{Action, BucketInfo};
+use super::lock;
+use crate::bucket::Action;
 use crate::error::StoreError;
 use crate::http::answer::{Answer, Content};
 use crate::http::connection::now;
-use crate::http::fault::{Code, Fault};
+use crate::http::fault::{Code, DELETE_MARKER, Fault};
 use crate::http::xml::budget::{BUDGET, SMALL_MAX_BYTES};
 use crate::http::xml::schema::{boolean, group, http_time, integer, text, token};
 use crate::http::xml::{self, Element, Schema, Writer};
 use crate::http::{clock, headers};
 use crate::object::condition::{EtagSet, WriteCondition};
+use crate::object::lock::Bypass;
+use crate::object::version::{VERSION_ID, VersionId};
 use crate::object::{Etag, ObjectKey, Timestamp};
 use crate::routing::headers::{IF_MODIFIED, IF_SIZE};
+use crate::s3::address::{Address, parse_version};
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
-use crate::store::{ObjectStore, Origin};
+use crate::store::ObjectStore;
+use crate::store::versions::{DeleteObject, Deletion};
 
 /// The most keys in one request.
 const KEYS_MAX: usize = 1000;
@@ -41,11 +45,14 @@ const OBJECT: Schema = group(
 );
 
 pub(crate) async fn one<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    check_version(&call)?;
+    let (gate, key) = (call.gate(door).await?, call.object()?);
+    gate.admit(door, Action::Write).await?;
     let wanted = Wanted::of_headers(&call.headers)?;
-    wanted.delete(door, &call.origin()?, &bucket, &call.object()?).await?;
-    Ok(Answer::empty(StatusCode::NO_CONTENT))
+    let deletion = wanted.delete(door, &call, &gate, gate.address(&key)).await?;
+    let name = HeaderName::from_static;
+    Ok(Answer::empty(StatusCode::NO_CONTENT)
+        .opt_header(name(VERSION_ID), deletion.version.as_ref().map(VersionId::as_str))
+        .opt_header(name(DELETE_MARKER), deletion.is_delete_marker.then_some("true")))
 }
 
 /// What an object must be like to be deleted.
@@ -74,37 +81,60 @@ impl Wanted {
         })
     }
 
-    /// Deletes the object if it is like that. Where there is none, size and time have nothing against it.
+    /// Deletes the addressed object or version if it meets the conditions. A delete marker meets none.
     async fn delete<S: ObjectStore>(
         self,
         door: &Door<S>,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-    ) -> Result<(), Fault> {
-        let Wanted {
-            condition,
-            size,
-            modified,
-        } = self;
-        if size.is_none() && modified.is_none() {
-            return Ok(door.store.delete_object(origin, bucket, key, condition).await?);
-        }
-        let found = match door.store.head_object(bucket, key).await {
-            Err(StoreError::NoSuchKey) if condition.is_none() => return Ok(()),
-            found => found?,
+        call: &Call,
+        gate: &Gate<'_>,
+        address: Address<'_>,
+    ) -> Result<Deletion, Fault> {
+        let mut delete = DeleteObject {
+            version: address.version.cloned(),
+            condition: self.condition.clone(),
+            bypass: Bypass::None,
         };
-        let is_alike = size.is_none_or(|size| size == found.size)
-            && modified.is_none_or(|seconds| seconds == found.modified.seconds());
-        if !is_alike {
-            return Err(Code::PreconditionFailed.into());
+        if address.version.is_some() {
+            delete.bypass = lock::bypass(door, call, gate, address).await?;
         }
-        condition.holds(Some(&found.etag)).map_err(StoreError::from)?;
-        // What has been written since then stays, unless it has the same bytes: stores are asked for an entity tag alone.
-        let same = WriteCondition::replace(found.etag);
-        match door.store.delete_object(origin, bucket, key, same).await {
-            Err(StoreError::NoSuchKey) if condition.is_none() => Ok(()),
-            deleted => Ok(deleted?),
+        if self.size.is_some() || self.modified.is_some() {
+            let found = match address.head(&door.store).await {
+                Ok(found) => found,
+                Err(error) => return self.without_object(error, address),
+            };
+            let is_alike = self.size.is_none_or(|size| size == found.size)
+                && self.modified.is_none_or(|seconds| seconds == found.modified.seconds());
+            if !is_alike {
+                return Err(Code::PreconditionFailed.into());
+            }
+            self.condition.holds(Some(&found.etag)).map_err(StoreError::from)?;
+            // An object that was written since then stays unless it has the same content, because stores compare only ETags.
+            delete.condition = WriteCondition::replace(found.etag);
+        }
+        let origin = call.origin()?;
+        match door.store.delete(&origin, address.bucket, address.key, delete).await {
+            Ok(deletion) => Ok(deletion),
+            // A condition does not distinguish a delete marker from a missing object.
+            Err(StoreError::NoSuchKey) if gate.rules().is_versioned => match address.head(&door.store).await {
+                Ok(_) => Err(Code::PreconditionFailed.into()),
+                Err(error) => self.without_object(error, address),
+            },
+            Err(error) => self.without_object(error, address),
+        }
+    }
+
+    /// The result if the store did not find the object. That fails `If-Match`, unless the request has a unique version ID:
+    /// such a version cannot have been replaced, so the request is a retry.
+    fn without_object(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, Fault> {
+        let is_done = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
+        match error {
+            StoreError::NoSuchKey | StoreError::NoSuchVersion if is_done => Ok(Deletion {
+                version: address.version.cloned(),
+                is_delete_marker: false,
+            }),
+            StoreError::NoSuchVersion => Err(Code::NoSuchKey.into()),
+            StoreError::DeleteMarker { .. } => Err(Code::PreconditionFailed.into()),
+            error => Err(error.into()),
         }
     }
 }
@@ -113,16 +143,15 @@ impl Wanted {
 pub(crate) async fn many<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Result<Answer, Fault> {
     let body = call.take_body();
     let gate = call.gate(door).await?;
-    let origin = call.origin()?;
     let document = body.document(&call.headers, door.config.xml_max_bytes).await?;
     let delete = xml::read(&document, &DELETE)?;
     let objects: Vec<&Element> = delete.children("Object").collect();
-    let results: Vec<(&str, Result<(), Fault>)> = stream::iter(0..objects.len())
-        .map(|index| remove(door, &origin, &gate, objects[index]))
+    let results: Vec<Result<Deletion, Fault>> = stream::iter(0..objects.len())
+        .map(|index| remove(door, &call, &gate, objects[index]))
         .buffered(door.config.delete_parallelism.max(1))
         .collect()
         .await;
-    let report = report(&results, delete.boolean("Quiet") == Some(true));
+    let report = report(&objects, &results, delete.boolean("Quiet") == Some(true));
     drop(document);
     respond(report)
 }
@@ -140,29 +169,28 @@ fn respond(report: String) -> Result<Answer, Fault> {
     })
 }
 
-/// Deletes one of many; the key is reported with what became of it.
-async fn remove<'e, S: ObjectStore>(
+/// Deletes one entry of a DeleteObjects.
+async fn remove<S: ObjectStore>(
     door: &Door<S>,
-    origin: &Origin,
+    call: &Call,
     gate: &Gate<'_>,
-    object: &'e Element,
-) -> (&'e str, Result<(), Fault>) {
-    let name = object.text("Key").unwrap_or_default();
-    let result = async {
-        let (key, wanted) = parse(name, object)?;
-        // Judging takes time if the policy is long, and others wait for this thread.
-        yield_now().await;
-        let (version_id, etag) = (object.text("VersionId"), object.text("ETag"));
-        gate.require_delete(door, &key, version_id, etag).await?;
-        wanted.delete(door, origin, &gate.bucket, &key).await
+    object: &Element,
+) -> Result<Deletion, Fault> {
+    let version = object.text("VersionId").map(|text| parse_version("VersionId", text));
+    let version = version.transpose()?;
+    let (key, wanted) = parse(object)?;
+    let address = Address {
+        version: version.as_ref(),
+        ..gate.address(&key)
     };
-    (name, result.await)
+    // Evaluating a long policy takes time, and other requests wait for this thread.
+    yield_now().await;
+    gate.require_delete(door, address, object.text("ETag")).await?;
+    wanted.delete(door, call, gate, address).await
 }
 
-fn parse(name: &str, object: &Element) -> Result<(ObjectKey, Wanted), Fault> {
-    if object.text("VersionId").is_some_and(|version| version != "null") {
-        return Err(Fault::with(Code::InvalidArgument, "Invalid version id specified"));
-    }
+fn parse(object: &Element) -> Result<(ObjectKey, Wanted), Fault> {
+    let name = object.text("Key").unwrap_or_default();
     let key = ObjectKey::parse(name).map_err(|_| Code::KeyTooLongError)?;
     let etag = object
         .text("ETag")
@@ -183,19 +211,29 @@ fn parse(name: &str, object: &Element) -> Result<(ObjectKey, Wanted), Fault> {
     Ok((key, wanted))
 }
 
-fn report(results: &[(&str, Result<(), Fault>)], quiet: bool) -> String {
+fn report(objects: &[&Element], results: &[Result<Deletion, Fault>], quiet: bool) -> String {
     let mut writer = Writer::new("DeleteResult");
-    for (key, _) in results.iter().filter(|(_, result)| result.is_ok() && !quiet) {
+    for (object, result) in objects.iter().zip(results).filter(|_| !quiet) {
+        let Ok(deletion) = result else { continue };
         writer.group("Deleted", |writer| {
-            writer.text("Key", key);
+            writer
+                .optional("Key", object.text("Key"))
+                .optional("VersionId", object.text("VersionId"));
+            if deletion.is_delete_marker {
+                let marker = deletion.version.as_ref().map(VersionId::as_str);
+                writer
+                    .value("DeleteMarker", true)
+                    .optional("DeleteMarkerVersionId", marker);
+            }
         });
     }
-    for (key, result) in results {
+    for (object, result) in objects.iter().zip(results) {
         let Err(fault) = result else { continue };
         writer.group("Error", |writer| {
             writer
                 .text("Code", fault.code.name())
-                .text("Key", key)
+                .optional("Key", object.text("Key"))
+                .optional("VersionId", object.text("VersionId"))
                 .text("Message", &fault.message);
         });
     }

@@ -30,7 +30,7 @@ use crate::routing::operation::{Handler, Operation, Support};
 use crate::routing::table::TABLE;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
-use crate::s3::gate::FORWARDED_SCHEME;
+use crate::s3::scene::FORWARDED_SCHEME;
 use crate::store::ObjectStore;
 
 /// What a field stands for the name of the file in.

@@ -8,6 +8,7 @@ mod copy;
 pub(crate) mod delete;
 pub(super) mod form;
 mod list;
+mod lock;
 pub(crate) mod metadata;
 mod multipart;
 mod put;
@@ -107,6 +108,13 @@ fn perform<'a, S: ObjectStore>(
         Handler::BucketEncryption => Box::pin(settings::encryption::answer(door, operation, call)),
         Handler::Lifecycle => Box::pin(settings::lifecycle::answer(door, operation, call)),
         Handler::Notification => Box::pin(settings::notification::answer(door, operation, call)),
+        Handler::GetBucketVersioning => Box::pin(settings::versioning::get_versioning(door, call)),
+        Handler::PutBucketVersioning => Box::pin(settings::versioning::put_versioning(door, call)),
+        Handler::GetObjectLockConfiguration => Box::pin(settings::versioning::get_object_lock(door, call)),
+        Handler::PutObjectLockConfiguration => Box::pin(settings::versioning::put_object_lock(door, call)),
+        Handler::GetObjectRetention => Box::pin(lock::get_retention(door, call)),
+        Handler::GetObjectLegalHold => Box::pin(lock::get_legal_hold(door, call)),
+        Handler::PutObjectLock => Box::pin(lock::put(door, call)),
         Handler::PostObject => Box::pin(form::answer(door, operation, call)),
     }
 }

@@ -3,10 +3,10 @@
 use hyper::StatusCode;
 use hyper::header::ETAG;
 
-use super::response::with_checksum;
+use super::response::{with_checksum, with_new_version};
 use super::settings::encryption;
 use super::settings::lifecycle::with_end;
-use super::{acl, metadata};
+use super::{acl, lock, metadata};
 use crate::bucket::Action;
 use crate::http::answer::Answer;
 use crate::http::fault::Fault;
@@ -23,6 +23,7 @@ pub(crate) async fn put<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<An
         condition: headers::write_condition(&call.headers)?,
     };
     acl::own(&call, &bucket, &mut put.metadata)?;
+    lock::apply_headers(door, &call, &bucket, &mut put.metadata).await?;
     let encryption = encryption::seal(door, &call, &bucket, &mut put.metadata).await?;
     let body = call.body.measured(&call.headers)?.encrypted(encryption.as_ref());
     let info = match call.scene.operation.is_form() {
@@ -30,7 +31,7 @@ pub(crate) async fn put<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<An
         false => door.store.put_object(&origin, &bucket, &key, put, body).await?,
     };
     let answer = Answer::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
-    let answer = with_end(answer, &call.scene.settings(), &key, &info);
+    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
     Ok(encryption::with_encryption(
         with_checksum(answer, &info),
         &info.metadata,

@@ -7,7 +7,8 @@ use hyper::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, HeaderMap, HeaderName, LAST_MODIFIED, VARY,
 };
 
-use super::response::{checksum_headers, with_checksum};
+use super::lock::with_lock;
+use super::response::{checksum_headers, with_checksum, with_version};
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_end;
 use super::{metadata, tagging};
@@ -19,7 +20,7 @@ use crate::http::fault::{Code, Fault};
 use crate::http::range::{self, Extent};
 use crate::http::{clock, headers};
 use crate::object::condition::{EtagSet, ReadVerdict};
-use crate::object::{Etag, ObjectInfo, Timestamp};
+use crate::object::{Etag, ObjectInfo, ObjectKey, Timestamp};
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
@@ -41,14 +42,13 @@ const REPEATED: [HeaderName; 5] = [CACHE_CONTROL, ETAG, EXPIRES, LAST_MODIFIED, 
 
 pub(crate) async fn get<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
     let gate = call.gate(door).await?;
-    check_version(&call)?;
     encryption::check_read(&call)?;
     let key = call.object()?;
-    let found = pin!(door.store.get_object(&gate.bucket, &key));
+    let found = pin!(gate.address(&key).get(&door.store));
     let mut reader = gate.read(&key, found, S::Reader::info).await?;
     encryption::unlock(door, &call, "", &mut reader).await?;
     let (answer, extent) = head_of(door, &call, reader.info())?;
-    let answer = with_end(answer, &gate.settings, &key, reader.info());
+    let answer = with_bucket_headers(answer, &gate, &key, reader.info());
     let size = reader.info().size;
     let content = match extent {
         None => Content::Empty,
@@ -60,14 +60,13 @@ pub(crate) async fn get<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<An
 
 pub(crate) async fn head<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
     let gate = call.gate(door).await?;
-    check_version(&call)?;
     encryption::check_read(&call)?;
     let key = call.object()?;
-    let found = pin!(encryption::head(door, &call, &gate.bucket, &key));
+    let found = pin!(encryption::head(door, &call, gate.address(&key)));
     let info = gate.read(&key, found, |info| info).await?;
     encryption::admit(door, &call, &info).await?;
     let (answer, extent) = head_of(door, &call, &info)?;
-    let answer = with_end(answer, &gate.settings, &key, &info);
+    let answer = with_bucket_headers(answer, &gate, &key, &info);
     let content = match extent {
         None => Content::Empty,
         Some(Extent::Whole) => Content::Absent(info.size),
@@ -76,11 +75,12 @@ pub(crate) async fn head<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<A
     Ok(Answer { content, ..answer })
 }
 
-/// Without versioning every object is the version `null`.
-pub(super) fn check_version(call: &Call) -> Result<(), Fault> {
-    match call.query.text("versionId") {
-        None | Some("null") => Ok(()),
-        Some(other) => Err(Fault::argument("versionId", other, "Invalid version id specified")),
+/// Adds the headers that depend on the bucket's settings. Expiration rules apply only to the current version.
+fn with_bucket_headers(answer: Answer, gate: &Gate<'_>, key: &ObjectKey, info: &ObjectInfo) -> Answer {
+    let answer = with_lock(with_version(answer, info), gate, key, info);
+    match gate.version.is_some() && gate.rules().is_versioned {
+        true => answer,
+        false => with_end(answer, &gate.settings, key, info),
     }
 }
 

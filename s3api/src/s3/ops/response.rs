@@ -7,6 +7,23 @@ use crate::http::answer::Answer;
 use crate::http::uri::encode;
 use crate::http::xml::Writer;
 use crate::object::ObjectInfo;
+use crate::object::version::{VERSION_ID, VersionId};
+
+/// Adds the ID of the version that a request read or changed, if the bucket has ever had versioning.
+pub(super) fn with_version(answer: Answer, info: &ObjectInfo) -> Answer {
+    answer.opt_header(
+        HeaderName::from_static(VERSION_ID),
+        info.metadata.beside.get(VERSION_ID),
+    )
+}
+
+/// Adds the ID of the version that a request wrote. As on AWS, a new null version is not reported.
+pub(super) fn with_new_version(answer: Answer, info: &ObjectInfo) -> Answer {
+    match VersionId::of(&info.metadata) {
+        Some(version) if !version.is_null() => with_version(answer, info),
+        Some(_) | None => answer,
+    }
+}
 
 /// The checksum headers of an object.
 pub(super) fn with_checksum(answer: Answer, info: &ObjectInfo) -> Answer {

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use hyper::header::HeaderMap;
 
 use super::action;
-use super::read::check_version;
+use super::response::with_version;
 use crate::auth::source::Arrival;
 use crate::http::answer::Answer;
 use crate::http::fault::{Code, Fault};
@@ -94,13 +94,11 @@ async fn of_object<S: ObjectStore>(
     if !needs_tags {
         gate.admit(door, action(operation)).await?;
     }
-    let bucket = &gate.bucket;
-    check_version(&call)?;
     let key = call.object()?;
-    let about_key = |error| Fault::from(error).field("Key", key.as_str());
+    let about_key = |error| gate.about_subresource(error, &key);
     if operation.method == "GET" {
-        let info = door.store.head_object(bucket, &key).await.map_err(about_key)?;
-        return Ok(Answer::xml(document(&Tags::of(&info.metadata))));
+        let info = gate.address(&key).head(&door.store).await.map_err(about_key)?;
+        return Ok(with_version(Answer::xml(document(&Tags::of(&info.metadata))), &info));
     }
     let (origin, status) = (call.origin()?, done(operation));
     let tags = given(door, operation, &call.headers, body).await?;
@@ -109,9 +107,8 @@ async fn of_object<S: ObjectStore>(
         gate.admit(door, action(operation)).await?;
     }
     let change = BesideChange::from([(HEADER.to_owned(), beside(&tags).remove(HEADER))]);
-    let changed = door.store.change_beside(&origin, bucket, &key, change).await;
-    changed.map_err(about_key)?;
-    Ok(Answer::empty(status))
+    let changed = gate.address(&key).change_beside(&door.store, &origin, change).await;
+    Ok(with_version(Answer::empty(status), &changed.map_err(about_key)?))
 }
 
 async fn of_bucket<S: ObjectStore>(door: &Door<S>, operation: &'static Operation, call: Call) -> Result<Answer, Fault> {

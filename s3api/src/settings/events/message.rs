@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Event;
-use crate::http::clock::{WallTime, iso};
+use crate::http::clock::iso_ms;
 use crate::http::uri::encode;
-use crate::object::Metadata;
 use crate::object::version::VersionId;
+use crate::object::{Metadata, Timestamp};
 
 /// The part of an object's metadata that events carry. Encryption parameters, checksums, tags and ACLs are never included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl Event {
             "eventVersion": "2.1",
             "eventSource": "aws:s3",
             "awsRegion": region,
-            "eventTime": time(self.time_ms),
+            "eventTime": iso_ms(Timestamp::from_ms(self.time_ms)),
             "eventName": self.happened.name(),
             "userIdentity": { "principalId": self.cause.caller },
             "requestParameters": { "sourceIPAddress": self.cause.address },
@@ -120,9 +120,4 @@ fn capitalized(name: &str) -> String {
         }
     }
     name
-}
-
-fn time(ms: u64) -> String {
-    let seconds = iso(WallTime::from_seconds((ms / 1000).cast_signed()));
-    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), ms % 1000)
 }

@@ -220,7 +220,7 @@ fn documents_that_s3_does_not_take_are_refused() {
             rule(&format!(
                 "<Prefix/>{days}<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>"
             )),
-            Code::NotImplemented,
+            Code::InvalidArgument,
         ),
         (
             rule(&format!(
@@ -272,12 +272,126 @@ fn rules_stored_by_an_earlier_release_load_and_keep_their_form() {
              <NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
              <NoncurrentVersionTransition></NoncurrentVersionTransition><Status>Enabled</Status></Rule>",
         );
-    assert_eq!(accept(stored.as_bytes()).as_ref(), Ok(&stored));
+    let (document, _) = document::parse(stored.as_bytes(), document::Source::Stored).unwrap();
+    assert_eq!(document.to_document(), stored);
+    assert!(accept(stored.as_bytes()).is_err());
     let rules = Lifecycle::parse(&stored).unwrap();
+    assert!(!rules.concerns_versions());
     let rule = &rules.rules()[0];
     assert_eq!(
         (rule.filter.prefix.as_str(), rule.filter.smaller_than),
         (" '\0\r", Some(9))
     );
     assert_eq!(rule.expiration, Some(Expiration::From(Timestamp::from_ms(JANUARY_15))));
+}
+
+const CURRENT: Position = Position::Current { is_only_version: false };
+const ONLY: Position = Position::Current { is_only_version: true };
+const LARGE: Option<(u64, Option<&str>)> = Some((128 << 10, None));
+
+/// Noncurrent since 20 January.
+fn noncurrent(newer_noncurrent: usize) -> Position {
+    let since = Timestamp::from_ms(JANUARY_15 + 5 * DAY_MS);
+    Position::Noncurrent {
+        since,
+        newer_noncurrent,
+    }
+}
+
+/// The action for a version of 15 January with a size and a storage class, `days` days later.
+fn action(rules: &Lifecycle, object: Option<(u64, Option<&str>)>, position: Position, days: u64) -> Option<Action> {
+    let tags = Tags::default();
+    let subject = VersionSubject {
+        key: "key",
+        modified: Timestamp::from_ms(JANUARY_15),
+        object: object.map(|(size, class)| (size, &tags, class)),
+        position,
+    };
+    let now = Timestamp::from_ms(JANUARY_15 + days * DAY_MS);
+    rules.action(subject, now, DAY_MS).map(|(action, _)| action)
+}
+
+fn transition(days: i32, class: &str) -> String {
+    format!("<Transition><Days>{days}</Days><StorageClass>{class}</StorageClass></Transition>")
+}
+
+#[test]
+fn noncurrent_versions_expire_by_age_and_count() {
+    let rules = lifecycle(&rule(
+        "<Filter/><NoncurrentVersionExpiration><NoncurrentDays>2</NoncurrentDays>\
+         <NewerNoncurrentVersions>3</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
+    ));
+    for object in [LARGE, None] {
+        assert_eq!(action(&rules, object, noncurrent(3), 8), Some(Action::DeleteVersion));
+        assert_eq!(action(&rules, object, noncurrent(3), 7), None);
+        assert_eq!(action(&rules, object, noncurrent(2), 99), None);
+        assert_eq!(action(&rules, object, ONLY, 99), None);
+    }
+    assert!(rules.concerns_versions() && !rules.needs_tags());
+}
+
+#[test]
+fn a_delete_marker_expires_only_as_the_only_version() {
+    let expiration = |content: &str| lifecycle(&rule(&format!("<Filter/><Expiration>{content}</Expiration>")));
+    let markers = expiration("<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>");
+    assert_eq!(action(&markers, None, ONLY, 0), Some(Action::DeleteVersion));
+    assert_eq!(action(&markers, None, CURRENT, 99), None);
+    assert_eq!(action(&markers, LARGE, ONLY, 99), None);
+    let days = expiration("<Days>2</Days>");
+    assert_eq!(action(&days, None, ONLY, 2), None);
+    assert_eq!(action(&days, None, ONLY, 3), Some(Action::DeleteVersion));
+    assert_eq!(action(&days, None, CURRENT, 3), None);
+    assert_eq!(action(&days, LARGE, CURRENT, 3), Some(Action::Expire));
+    assert_eq!(action(&days, LARGE, noncurrent(0), 99), None);
+}
+
+#[test]
+fn transitions_choose_the_coldest_class_and_respect_the_minimum_size() {
+    let actions = [transition(30, "STANDARD_IA"), transition(90, "GLACIER")].concat();
+    let all = rule(&format!("<Filter/>{actions}<Expiration><Days>365</Days></Expiration>"));
+    let rules = lifecycle(&all);
+    let (infrequent, glacier) = (
+        Some(Action::Transition("STANDARD_IA")),
+        Some(Action::Transition("GLACIER")),
+    );
+    for (days, wanted) in [(30, None), (31, infrequent), (91, glacier), (366, Some(Action::Expire))] {
+        assert_eq!(action(&rules, LARGE, CURRENT, days), wanted, "{days}");
+    }
+    assert_eq!(action(&rules, LARGE, noncurrent(0), 91), None);
+    for class in ["GLACIER", "DEEP_ARCHIVE"] {
+        assert_eq!(action(&rules, Some((1 << 20, Some(class))), CURRENT, 91), None);
+    }
+    let small = Some(((128 << 10) - 1, None));
+    assert_eq!(action(&rules, small, CURRENT, 91), None);
+    let varies = MinimumSize::VariesByStorageClass.append_to(accept(configuration(&all).as_bytes()).unwrap());
+    let varies = Lifecycle::parse(&varies).unwrap();
+    assert_eq!(
+        [31, 91].map(|days| action(&varies, small, CURRENT, days)),
+        [None, glacier]
+    );
+    assert_eq!(action(&varies, None, CURRENT, 91), None);
+    let filtered = lifecycle(&rule(&format!(
+        "<Filter><ObjectSizeGreaterThan>1</ObjectSizeGreaterThan></Filter>{actions}"
+    )));
+    assert_eq!(action(&filtered, small, CURRENT, 31), infrequent);
+}
+
+#[test]
+fn contradictory_transitions_are_rejected() {
+    let date = "<Expiration><Date>2040-01-01T00:00:00Z</Date></Expiration>";
+    for (actions, code) in [
+        (transition(1, "STANDARD"), Code::MalformedXML),
+        (transition(-1, "GLACIER"), Code::InvalidArgument),
+        (
+            transition(1, "GLACIER") + &transition(2, "GLACIER"),
+            Code::InvalidRequest,
+        ),
+        (
+            transition(1, "GLACIER") + &transition(40, "STANDARD_IA"),
+            Code::InvalidArgument,
+        ),
+        (transition(1, "GLACIER") + date, Code::InvalidRequest),
+    ] {
+        assert_eq!(refusal(&rule(&format!("<Filter/>{actions}"))), code, "{actions}");
+    }
 }

@@ -8,9 +8,12 @@ mod buckets;
 mod conditions;
 mod deletion;
 mod encryption;
+mod locks;
 mod multipart;
 mod objects;
 mod scans;
+mod version_helpers;
+mod versions;
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -25,6 +28,7 @@ use crate::body::Body;
 use crate::bucket::{AccessKey, BucketInfo, BucketName};
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
+use crate::object::lock::Bypass;
 use crate::object::{ObjectInfo, ObjectKey};
 
 /// A promise that a store did not keep.
@@ -52,6 +56,24 @@ pub async fn run_all<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Viola
     encryption::run(&mut suite).await;
     annotations::run(&mut suite).await;
     deletion::run(&mut suite).await;
+    suite.violations
+}
+
+/// Runs the cases for a store that implements versioning and Object Lock, and returns the violations.
+///
+/// The bucket `conformance-locks-compliance` remains, because its version cannot be deleted.
+pub async fn run_versioning<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Violation> {
+    let mut suite = Suite {
+        store,
+        caller,
+        violations: Vec::new(),
+    };
+    suite.record(
+        "versions support",
+        same("supports_versioning", store.supports_versioning(), true),
+    );
+    versions::run(&mut suite).await;
+    locks::run(&mut suite).await;
     suite.violations
 }
 
@@ -87,6 +109,10 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
             }
             Err(what) => Err(what),
         };
+        self.record(case, finding);
+    }
+
+    fn record(&mut self, case: &'static str, finding: Finding) {
         self.violations
             .extend(finding.err().map(|what| Violation { case, what }));
     }
@@ -168,12 +194,15 @@ impl<S: ObjectStore> Bench<'_, S> {
 
     /// Empties and deletes the bucket, unless the case did so itself.
     async fn clear(&self) -> Finding {
-        let left = match self.keys("", 1000).await {
+        let left = match self.versions("", 1000).await {
             Err(StoreError::NoSuchBucket) => return Ok(()),
             left => ok("list what is left", left)?,
         };
-        for name in left {
-            ok("delete what is left", self.delete(&name).await)?;
+        for listed in left {
+            let deleted = self
+                .remove(listed.key.as_str(), Some(&listed.version), Bypass::Governance)
+                .await;
+            ok("delete what is left", deleted)?;
         }
         let all = UploadScan {
             prefix: String::new(),
@@ -250,6 +279,12 @@ fn same_bytes(what: &str, got: &[u8], wanted: &[u8]) -> Finding {
 mod tests {
     use super::*;
     use crate::store::memory::MemoryStore;
+
+    #[tokio::test]
+    async fn memory_implements_versioning_and_object_lock() {
+        let store = MemoryStore::new().with_key("key", "secret");
+        assert_eq!(run_versioning(&store, &AccessKey("key".to_owned())).await, []);
+    }
 
     #[tokio::test]
     async fn memory_keeps_every_promise() {

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::state::{Object, State};
-use super::{MemoryReader, MemoryStore, object_of};
+use super::state::Object;
+use super::{Addressed, MemoryReader, MemoryStore, object_of};
 use crate::body::Body;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
+use crate::object::ObjectInfo;
 use crate::object::condition::WriteCondition;
-use crate::object::{ObjectInfo, ObjectKey};
+use crate::store::CopyObject;
 use crate::store::annotations::{
     ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
     copied, seal,
 };
 use crate::store::scan::Page;
-use crate::store::{CopyObject, ObjectStore as _};
 
 type Annotations = BTreeMap<AnnotationName, Arc<Object>>;
 
@@ -24,22 +24,36 @@ impl MemoryStore {
     pub(super) async fn annotate(
         &self,
         bucket: &BucketInfo,
-        key: &ObjectKey,
+        addressed: Addressed<'_>,
         put: PutAnnotation,
         text: Body,
     ) -> Result<ObjectInfo, StoreError> {
-        let object = self.head_object(bucket, key).await?;
-        let (metadata, text) = seal(self, &object.metadata, text).await?;
+        let object = self.open(bucket, addressed)?.object;
+        let (metadata, text) = seal(self, &object.info.metadata, text).await?;
         let text = object_of(metadata, text).await?;
         let info = text.info.clone();
-        self.state()
-            .change_annotations(bucket, key, &put.object, |annotations| {
-                if annotations.len() >= ANNOTATIONS_MAX && !annotations.contains_key(&put.name) {
-                    return Err(StoreError::TooManyAnnotations);
-                }
-                annotations.insert(put.name, Arc::new(text));
-                Ok(info)
-            })?
+        let mut state = self.state();
+        let object = state.bucket_mut(bucket)?.object_mut(addressed)?;
+        put.object.holds(Some(&object.info.etag))?;
+        if object.annotations.len() >= ANNOTATIONS_MAX && !object.annotations.contains_key(&put.name) {
+            return Err(StoreError::TooManyAnnotations);
+        }
+        object.annotations.insert(put.name, Arc::new(text));
+        Ok(info)
+    }
+
+    pub(super) fn remove_annotation(
+        &self,
+        bucket: &BucketInfo,
+        addressed: Addressed<'_>,
+        name: &AnnotationName,
+        condition: &WriteCondition,
+    ) -> Result<(), StoreError> {
+        let mut state = self.state();
+        let object = state.bucket_mut(bucket)?.object_mut(addressed)?;
+        condition.holds(Some(&object.info.etag))?;
+        object.annotations.remove(name);
+        Ok(())
     }
 
     /// The annotations of a copy.
@@ -64,22 +78,11 @@ impl MemoryStore {
     }
 }
 
-impl State {
-    /// Changes the annotations of an object of which the condition holds.
-    pub(super) fn change_annotations<T>(
-        &mut self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: &WriteCondition,
-        change: impl FnOnce(&mut Annotations) -> T,
-    ) -> Result<T, StoreError> {
-        let object = self.bucket_mut(bucket)?.objects.get_mut(key);
-        let object = object.ok_or(StoreError::NoSuchKey)?;
-        condition.holds(Some(&object.info.etag))?;
-        let mut changed = Object::clone(object);
-        let result = change(&mut changed.annotations);
-        *object = Arc::new(changed);
-        Ok(result)
+impl MemoryReader {
+    pub(super) fn annotation(&self, name: &AnnotationName) -> Result<MemoryReader, StoreError> {
+        let text = self.object.annotations.get(name).cloned();
+        let object = text.ok_or(StoreError::NoSuchAnnotation)?;
+        Ok(MemoryReader { object, key: None })
     }
 }
 

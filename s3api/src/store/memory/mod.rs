@@ -1,8 +1,10 @@
-//! A store in memory: the simplest thing that keeps every promise of [`ObjectStore`], for tests and for trying clients.
+//! A store in memory: the simplest thing that keeps every promise of [`ObjectStore`](super::ObjectStore), for tests and for trying clients.
 //!
 //! One lock makes all operations atomic. Bodies are read to their end before the lock is taken.
 
 mod annotations;
+mod history;
+mod operations;
 mod state;
 
 use std::collections::BTreeMap;
@@ -13,18 +15,17 @@ use std::time::SystemTime;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-use super::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use super::multipart::{Completion, PartInfo, admit_part, encrypt_part};
-use super::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
-use super::{CopyObject, NewUpload, ObjectReader, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_whole};
+use super::ObjectReader;
 use crate::body::{Body, ByteStream, stream_of};
 use crate::bucket::{Access, AccessKey, BucketCreation, BucketInfo, BucketName, Credential, Grant, Rate, Secret};
 use crate::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, SecretKey, Stream};
 use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
-use crate::settings::{Settings, SettingsChange};
+use crate::object::version::VersionId;
+use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
 use state::{Object, Segment, State};
+
+/// A key and one of its versions, or else its current version.
+type Addressed<'a> = (&'a ObjectKey, Option<&'a VersionId>);
 
 /// A store in memory.
 pub struct MemoryStore {
@@ -66,7 +67,7 @@ impl MemoryStore {
     /// What is stored of an object, as it would lie on a disk.
     pub fn stored(&self, bucket: &BucketName, key: &ObjectKey) -> Option<Vec<u8>> {
         let state = self.state();
-        let object = state.buckets.get(bucket)?.objects.get(key)?;
+        let object = state.buckets.get(bucket)?.object((key, None)).ok()?;
         Some(object.slice(0..object.info.size, None).concat())
     }
 
@@ -122,6 +123,11 @@ impl MemoryStore {
         self.pace.write().await
     }
 
+    fn open(&self, bucket: &BucketInfo, addressed: Addressed<'_>) -> Result<MemoryReader, StoreError> {
+        let object = Arc::clone(self.state().bucket(bucket)?.object(addressed)?);
+        Ok(MemoryReader { object, key: None })
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
@@ -164,281 +170,6 @@ impl KeyRing for MemoryStore {
         SystemRandom::new()
             .fill(bytes)
             .expect("the operating system has randomness");
-    }
-}
-
-impl ObjectStore for MemoryStore {
-    type Reader = MemoryReader;
-
-    async fn credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
-        Ok(self.state().keys.get(key).cloned())
-    }
-
-    async fn keys_named(&self, name: &str) -> Result<Vec<AccessKey>, StoreError> {
-        let state = self.state();
-        let named = state.key_names.iter().filter(|(known, _)| known == name);
-        Ok(named.map(|(_, key)| key.clone()).collect())
-    }
-
-    async fn key_name(&self, key: &AccessKey, _: &BucketInfo) -> Result<Option<String>, StoreError> {
-        let state = self.state();
-        let found = state.key_names.iter().find(|(_, known)| known == key);
-        Ok(found.map(|(name, _)| name.clone()))
-    }
-
-    async fn list_buckets(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
-        Ok(self.state().buckets_of(caller))
-    }
-
-    async fn create_bucket(&self, origin: &Origin, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.state().create_bucket(origin, name, now())
-    }
-
-    async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        let state = self.state();
-        state
-            .buckets
-            .get(state.aliases.get(name).unwrap_or(name))
-            .map(|bucket| bucket.info.clone())
-            .ok_or(StoreError::NoSuchBucket)
-    }
-
-    async fn delete_bucket(&self, _: &Origin, bucket: &BucketInfo) -> Result<(), StoreError> {
-        self.state().delete_bucket(bucket)
-    }
-
-    async fn settings(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
-        Ok(Arc::clone(&self.state().bucket(bucket)?.settings))
-    }
-
-    async fn change_settings(&self, _: &Origin, bucket: &BucketInfo, change: SettingsChange) -> Result<(), StoreError> {
-        let mut state = self.state();
-        let bucket = state.bucket_mut(bucket)?;
-        let changed = bucket.settings.changed(&change).ok_or(StoreError::EntityTooLarge)?;
-        bucket.settings = Arc::new(changed);
-        Ok(())
-    }
-
-    async fn change_beside(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        change: BesideChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        let mut state = self.state();
-        let object = state
-            .bucket_mut(bucket)?
-            .objects
-            .get_mut(key)
-            .ok_or(StoreError::NoSuchKey)?;
-        let mut changed = Object::clone(object);
-        changed.info.metadata.change(&change);
-        let info = changed.info.clone();
-        *object = Arc::new(changed);
-        Ok(info)
-    }
-
-    async fn put_object(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        put: PutObject,
-        body: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        let object = object_of(put.metadata, body).await?;
-        self.state().write(bucket, key, &put.condition, object)
-    }
-
-    async fn put_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        put: PutAnnotation,
-        text: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.annotate(bucket, key, put, text).await
-    }
-
-    async fn get_annotation(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-    ) -> Result<MemoryReader, StoreError> {
-        let annotated = self.get_object(bucket, key).await?;
-        let text = annotated.object.annotations.get(name).cloned();
-        let object = text.ok_or(StoreError::NoSuchAnnotation)?;
-        Ok(MemoryReader { object, key: None })
-    }
-
-    async fn list_annotations(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        scan: AnnotationScan,
-    ) -> Result<AnnotationPage, StoreError> {
-        Ok(self.get_object(bucket, key).await?.object.list_annotations(&scan))
-    }
-
-    async fn delete_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        self.state()
-            .change_annotations(bucket, key, &condition, |annotations| drop(annotations.remove(name)))
-    }
-
-    async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<MemoryReader, StoreError> {
-        let state = self.state();
-        state
-            .bucket(bucket)?
-            .objects
-            .get(key)
-            .cloned()
-            .map(|object| MemoryReader { object, key: None })
-            .ok_or(StoreError::NoSuchKey)
-    }
-
-    async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        self.get_object(bucket, key)
-            .await
-            .map(|reader| reader.object.info.clone())
-    }
-
-    async fn delete_object(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        let mut state = self.state();
-        let objects = &mut state.bucket_mut(bucket)?.objects;
-        condition.holds(objects.get(key).map(|object| &object.info.etag))?;
-        objects.remove(key);
-        Ok(())
-    }
-
-    async fn copy_object(
-        &self,
-        _: &Origin,
-        source: MemoryReader,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        copy: CopyObject,
-    ) -> Result<ObjectInfo, StoreError> {
-        let _turn = self.pace.read().await;
-        let annotations = self.copied_annotations(&source.object, &copy).await?;
-        let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
-        let object = Object {
-            annotations,
-            ..object_of(copy.metadata, body).await?
-        };
-        self.state().write(bucket, key, &copy.condition, object)
-    }
-
-    async fn create_upload(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: NewUpload,
-    ) -> Result<UploadId, StoreError> {
-        self.state().create_upload(origin, bucket, key, upload, now())
-    }
-
-    async fn upload_metadata(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-    ) -> Result<Metadata, StoreError> {
-        let metadata = self.state().bucket(bucket)?.upload_metadata(key, upload);
-        metadata.ok_or(StoreError::NoSuchUpload)
-    }
-
-    async fn put_part(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        target: &PartTarget,
-        mut body: Body,
-    ) -> Result<PartInfo, StoreError> {
-        let _turn = self.pace.read().await;
-        let (upload, metadata, id) = {
-            let mut state = self.state();
-            let id = state.fresh();
-            let upload = state.upload(bucket, &target.key, &target.upload)?;
-            (
-                upload.info.clone(),
-                upload.metadata.clone(),
-                u128::from(id).to_be_bytes(),
-            )
-        };
-        admit_part(&upload, &mut body)?;
-        encrypt_part(self, &metadata, id, &mut body).await?;
-        let (bytes, digests) = body.collect(PUT_MAX_BYTES).await?;
-        let part = PartInfo::new(target.number, now(), &digests);
-        let mut state = self.state();
-        let upload = state.upload_mut(bucket, &target.key, &target.upload)?;
-        let stream = Stream::Part(id);
-        upload
-            .parts
-            .insert(target.number, (part.clone(), Segment { stream, bytes }));
-        Ok(part)
-    }
-
-    async fn complete_upload(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-        completion: Completion,
-        condition: WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
-        let _turn = self.pace.read().await;
-        self.state()
-            .complete_upload(bucket, key, upload, completion, &condition, now())
-    }
-
-    async fn abort_upload(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-    ) -> Result<(), StoreError> {
-        let mut state = self.state();
-        state.upload(bucket, key, upload)?;
-        state.bucket_mut(bucket)?.uploads.remove(&(key.clone(), upload.clone()));
-        Ok(())
-    }
-
-    async fn list_parts(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-        after: u16,
-        limit: usize,
-    ) -> Result<PartPage, StoreError> {
-        Ok(self.state().upload(bucket, key, upload)?.list(after, limit))
-    }
-
-    async fn scan(&self, bucket: &BucketInfo, scan: Scan) -> Result<ObjectPage, StoreError> {
-        Ok(self.state().bucket(bucket)?.scan(&scan))
-    }
-
-    async fn scan_uploads(&self, bucket: &BucketInfo, scan: UploadScan) -> Result<UploadPage, StoreError> {
-        Ok(self.state().bucket(bucket)?.scan_uploads(&scan))
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::history::History;
 use crate::access::owner_of;
 use crate::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, Caller, Credential, access};
 use crate::encryption::{BodyKey, SecretKey, Stream};
@@ -36,7 +37,7 @@ pub(crate) struct State {
 pub(crate) struct Bucket {
     pub(crate) info: BucketInfo,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) objects: BTreeMap<ObjectKey, Arc<Object>>,
+    pub(super) objects: BTreeMap<ObjectKey, History>,
     pub(crate) uploads: BTreeMap<(ObjectKey, UploadId), Upload>,
     completed: BTreeMap<(ObjectKey, UploadId), (Completion, ObjectInfo)>,
 }
@@ -124,20 +125,6 @@ impl State {
             .get_mut(&bucket.name)
             .filter(|found| found.info.id == bucket.id)
             .ok_or(StoreError::NoSuchBucket)
-    }
-
-    pub(crate) fn write(
-        &mut self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: &WriteCondition,
-        object: Object,
-    ) -> Result<ObjectInfo, StoreError> {
-        let objects = &mut self.bucket_mut(bucket)?.objects;
-        condition.holds(objects.get(key).map(|object| &object.info.etag))?;
-        let info = object.info.clone();
-        objects.insert(key.clone(), Arc::new(object));
-        Ok(info)
     }
 
     pub(crate) fn create_upload(
@@ -230,7 +217,7 @@ impl Bucket {
     /// The answer to a completion that has happened before, if its object is still there.
     fn repeated(&self, name: &(ObjectKey, UploadId), completion: &Completion) -> Option<ObjectInfo> {
         let (before, info) = self.completed.get(name)?;
-        let current = self.objects.get(&name.0)?;
+        let current = self.objects.get(&name.0)?.current()?;
         (before == completion && current.info == *info).then(|| info.clone())
     }
 
@@ -239,10 +226,10 @@ impl Bucket {
             Bound::Unbounded => "",
             Bound::Included(key) | Bound::Excluded(key) => key,
         };
-        let start = from.max(scan.prefix.as_str());
-        let behind = self.objects.range::<str, _>((Bound::Included(start), Bound::Unbounded));
-        let prefixed = behind.take_while(|(key, _)| key.as_str().starts_with(&scan.prefix));
-        let wanted = prefixed.filter(|(key, _)| scan.wants(key.as_str()));
+        let wanted = self
+            .histories(&scan.prefix, from)
+            .filter(|(key, _)| scan.wants(key.as_str()));
+        let wanted = wanted.filter_map(|(key, history)| Some((key, history.current()?)));
         let mut entries: Vec<ListedObject> = wanted
             .take(scan.limit.saturating_add(1))
             .map(|(key, object)| object.listed(key))
@@ -278,7 +265,7 @@ impl Bucket {
 }
 
 impl Object {
-    fn listed(&self, key: &ObjectKey) -> ListedObject {
+    pub(super) fn listed(&self, key: &ObjectKey) -> ListedObject {
         ListedObject {
             key: key.clone(),
             size: self.info.size,

@@ -116,7 +116,7 @@ async fn a_small_body_that_nobody_wanted_does_not_spoil_the_connection() {
         ),
         (
             "no operation",
-            Call::new("PUT", "/bucket/key?retention").body("<a/>"),
+            Call::new("PUT", "/bucket/key?encryption").body("<a/>"),
             501,
         ),
         ("a read with a body", Call::new("GET", "/bucket").body("hello"), 200),

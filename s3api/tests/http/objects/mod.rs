@@ -241,8 +241,7 @@ async fn what_is_not_there_yet_is_refused() {
     server.put("/bucket/key", "old").await.expect(200, "");
     for header in [
         ("x-amz-server-side-encryption", "aws:kms:dsse"),
-        ("x-amz-object-lock-mode", "COMPLIANCE"),
-        ("x-amz-object-lock-legal-hold", "ON"),
+        ("x-amz-object-lock-event-hold", "ON"),
         ("x-amz-write-offset-bytes", "3"),
     ] {
         with(&server, "PUT", "/bucket/key", &[header])
@@ -252,7 +251,7 @@ async fn what_is_not_there_yet_is_refused() {
     for (method, path) in [
         ("PUT", "/bucket?analytics"),
         ("PUT", "/bucket?something-new"),
-        ("PUT", "/bucket/key?retention"),
+        ("PUT", "/bucket/key?encryption"),
         ("PUT", "/bucket/key?something-new"),
         ("POST", "/bucket/key?restore"),
     ] {

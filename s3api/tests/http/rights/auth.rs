@@ -137,7 +137,7 @@ async fn presigned_requests_expire() {
 async fn headers_in_a_presigned_query_count_as_headers() {
     let server = Server::start().await;
     let put = |path: &str| Call::new("PUT", path).body("hello").presigned(&server, 60);
-    put("/bucket/key?x-amz-object-lock-mode=COMPLIANCE")
+    put("/bucket/key?x-amz-object-lock-event-hold=ON")
         .send(&server)
         .await
         .expect(501, "NotImplemented");

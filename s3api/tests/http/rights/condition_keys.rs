@@ -130,7 +130,7 @@ async fn every_key_decides_in_an_allow_and_in_a_deny() {
         (equals, "s3:prefix", ["a", "b"], Call::new("GET", "/bucket?prefix=a&versions")),
         (equals, "s3:versionid", ["null", "1"], Call::new("GET", "/bucket/key?versionId=null")),
         (equals, "s3:object-lock-legal-hold", ["OFF", "ON"], put("x-amz-object-lock-legal-hold", "OFF")),
-        // A request with a lock mode is not implemented.
+        // The tests of Object Lock compare its values.
         ("Null", "s3:object-lock-mode", ["true", "false"], Call::new("PUT", "/bucket/new")),
         (equals, "s3:if-match", ["*", "x"], Call::new("PUT", "/bucket/key").header("if-match", "*")),
         (equals, "s3:if-match", ["*", "x"], Call::new("DELETE", "/bucket/key").header("if-match", "*")),

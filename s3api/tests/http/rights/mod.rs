@@ -16,7 +16,7 @@ use crate::common::{Answer, Call, GUEST, Server};
 
 const PUBLIC_READ: (&str, &str) = ("x-amz-acl", "public-read");
 
-fn grant(server: &Server, key: &str, access: Access) {
+pub(crate) fn grant(server: &Server, key: &str, access: Access) {
     let bucket = BucketName::parse("bucket").unwrap();
     let key = AccessKey(key.to_owned());
     server.door.store().grant(&bucket, &key, access).unwrap();

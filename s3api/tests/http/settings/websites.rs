@@ -411,3 +411,22 @@ async fn redirects_keep_the_port_and_never_loop() {
     assert_eq!(site.ask("GET", "bucket.localhost", "/", &[]).await.status, 400);
     assert_eq!(site.ask("GET", "bucket.web.example", "/", &[]).await.status, 301);
 }
+
+#[tokio::test]
+async fn a_website_serves_only_current_versions_and_hides_locks() {
+    const HOLD: &str = "x-amz-object-lock-legal-hold";
+    let server = Server::start().await;
+    let create = Call::new("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "true");
+    create.send(&server).await.expect(200, "");
+    let site = Site::on(server, INDEX).await;
+    let old = site.server.put("/bucket/docs/index.html", "old").await;
+    site.put("docs/index.html", "new", &[(HOLD, "ON")]).await;
+    let page = site
+        .get(&format!("/docs/?versionId={}", old.header("x-amz-version-id").unwrap()))
+        .await;
+    assert_eq!((page.text().as_str(), page.header(HOLD)), ("new", None));
+    site.server.delete("/bucket/docs/index.html").await.expect(204, "");
+    for path in ["/docs/", "/docs"] {
+        assert_eq!(site.get(path).await.status, 404, "{path}");
+    }
+}

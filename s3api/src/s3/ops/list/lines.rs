@@ -7,63 +7,96 @@ use super::write_common_prefixes;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
 use crate::s3::ops::response::{Coding, write_checksum_kind, write_identity};
-use crate::store::listing::{Entry, Listing};
+use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
-
-/// The id of an object that was written without versions.
-pub(crate) const NULL_VERSION: &str = "null";
+use crate::store::versions::ListedVersion;
 
 /// About as long is a line with a short key.
 const LINE_BYTES: usize = 384;
 
-/// What a line is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Line {
-    /// An object.
-    Object,
-    /// The one version that an object without versions has.
-    Version,
+/// An entry of a listing.
+pub(super) trait Line: listing::Listed {
+    /// The name of its element.
+    fn element(&self) -> &'static str;
+
+    /// Writes the elements between `Key` and `Owner`.
+    fn write_details(&self, writer: &mut Writer);
+
+    /// The object, unless the entry is a delete marker.
+    fn object(&self) -> Option<&ListedObject>;
+}
+
+impl Line for ListedObject {
+    fn element(&self) -> &'static str {
+        "Contents"
+    }
+
+    fn write_details(&self, writer: &mut Writer) {
+        writer.time("LastModified", self.modified).etag(&self.etag);
+        write_checksum_kind(writer, self.checksum);
+        writer.value("Size", self.size);
+    }
+
+    fn object(&self) -> Option<&ListedObject> {
+        Some(self)
+    }
+}
+
+impl Line for ListedVersion {
+    fn element(&self) -> &'static str {
+        if self.object.is_some() {
+            "Version"
+        } else {
+            "DeleteMarker"
+        }
+    }
+
+    fn write_details(&self, writer: &mut Writer) {
+        writer
+            .text("VersionId", self.version.as_str())
+            .value("IsLatest", self.is_latest);
+        match &self.object {
+            Some(object) => object.write_details(writer),
+            None => _ = writer.time("LastModified", self.modified),
+        }
+    }
+
+    fn object(&self) -> Option<&ListedObject> {
+        self.object.as_ref()
+    }
 }
 
 /// A page of a listing, and how to present it.
-pub(super) struct Listed<'l> {
-    pub(super) listing: &'l Listing<ListedObject>,
-    pub(super) line: Line,
+pub(super) struct Listed<'l, T> {
+    pub(super) listing: &'l Listing<T>,
     pub(super) coding: Coding,
     /// The owner of the objects, if the response includes it.
     pub(super) owner: Option<&'l str>,
 }
 
-impl Listed<'_> {
-    /// Appends the objects and the common prefixes, and returns the document.
+impl<T: Line> Listed<'_, T> {
+    /// Appends the entries and the common prefixes, and returns the document.
     pub(super) fn finish(&self, mut writer: Writer) -> String {
-        let name = match self.line {
-            Line::Object => "Contents",
-            Line::Version => "Version",
-        };
         writer.reserve(self.listing.entries.len() * LINE_BYTES);
-        for object in self.listing.entries.iter().filter_map(Entry::item) {
-            writer.group(name, |writer| self.write(writer, object));
+        for line in self.listing.entries.iter().filter_map(Entry::item) {
+            writer.group(line.element(), |writer| self.write(writer, line));
         }
         write_common_prefixes(&mut writer, &self.listing.entries, self.coding);
         writer.finish()
     }
 
-    fn write(&self, writer: &mut Writer, object: &ListedObject) {
+    fn write(&self, writer: &mut Writer, line: &T) {
         match self.coding {
-            Coding::Plain => writer.text("Key", object.key.as_str()),
-            Coding::Url => writer.text("Key", self.coding.apply(object.key.as_str())),
+            Coding::Plain => writer.text("Key", line.key()),
+            Coding::Url => writer.text("Key", self.coding.apply(line.key())),
         };
-        if self.line == Line::Version {
-            writer.text("VersionId", NULL_VERSION).text("IsLatest", "true");
-        }
-        writer.time("LastModified", object.modified).etag(&object.etag);
-        write_checksum_kind(writer, object.checksum);
-        writer.value("Size", object.size);
+        line.write_details(writer);
         if let Some(owner) = self.owner {
             write_identity(writer, "Owner", owner);
         }
-        writer.text("StorageClass", object.storage_class.as_deref().unwrap_or(STANDARD));
+        if let Some(object) = line.object() {
+            writer.text("StorageClass", object.storage_class.as_deref().unwrap_or(STANDARD));
+        }
     }
 }
 
@@ -72,7 +105,16 @@ mod tests {
     use super::*;
     use crate::checksum::{Algorithm, ChecksumKind};
     use crate::http::xml::document;
+    use crate::object::version::VersionId;
     use crate::object::{Etag, ObjectKey, Timestamp};
+
+    fn written(line: impl Line, coding: Coding, owner: Option<&str>) -> String {
+        let listing = &Listing {
+            entries: vec![Entry::Item(line)],
+            truncated: false,
+        };
+        Listed { listing, coding, owner }.finish(Writer::new("List"))
+    }
 
     #[test]
     fn entries_have_the_element_order_of_s3() {
@@ -84,31 +126,22 @@ mod tests {
             checksum: Some((Algorithm::Crc32c, ChecksumKind::Composite)),
             storage_class: None,
         };
-        let listing = Listing {
-            entries: vec![Entry::Item(object)],
-            truncated: false,
-        };
-        let written = |line, coding, owner| {
-            Listed {
-                listing: &listing,
-                line,
-                coding,
-                owner,
-            }
-            .finish(Writer::new("List"))
+        let as_version = ListedVersion {
+            key: object.key.clone(),
+            version: VersionId::null(),
+            is_latest: true,
+            modified: object.modified,
+            object: Some(object.clone()),
         };
         let common = "<LastModified>2013-05-24T00:00:00.000Z</LastModified><ETag>\"e-3\"</ETag>\
                       <ChecksumAlgorithm>CRC32C</ChecksumAlgorithm><ChecksumType>COMPOSITE</ChecksumType><Size>7</Size>";
         let class = "<StorageClass>STANDARD</StorageClass>";
         let plain = format!("<Contents><Key>a &lt;&apos;&#xd;</Key>{common}{class}</Contents>");
-        assert_eq!(written(Line::Object, Coding::Plain, None), document("List", &plain));
+        assert_eq!(written(object, Coding::Plain, None), document("List", &plain));
         let version = format!(
             "<Version><Key>a%20%3C%27%0D</Key><VersionId>null</VersionId><IsLatest>true</IsLatest>{common}\
              <Owner><DisplayName>o&amp;</DisplayName><ID>o&amp;</ID></Owner>{class}</Version>"
         );
-        assert_eq!(
-            written(Line::Version, Coding::Url, Some("o&")),
-            document("List", &version)
-        );
+        assert_eq!(written(as_version, Coding::Url, Some("o&")), document("List", &version));
     }
 }

@@ -10,12 +10,14 @@ use crate::http::answer::Answer;
 use crate::http::fault::Fault;
 use crate::http::uri::Query as Parameters;
 use crate::http::xml::Writer;
+use crate::s3::address::parse_version;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::store::ObjectStore;
 use crate::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
 use crate::store::scan::UploadBound;
-use lines::{Line, Listed, NULL_VERSION};
+use crate::store::versions::{VersionBound, list_versions};
+use lines::Listed;
 
 pub(crate) async fn version_1<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
     let bucket = call.bucket(door, Action::Read).await?;
@@ -38,7 +40,6 @@ pub(crate) async fn version_1<S: ObjectStore>(door: &Door<S>, call: Call) -> Res
         .optional("EncodingType", coding.name());
     let listed = Listed {
         listing: &listing,
-        line: Line::Object,
         coding,
         owner: Some(bucket.owner.as_str()),
     };
@@ -72,28 +73,23 @@ pub(crate) async fn version_2<S: ObjectStore>(door: &Door<S>, call: Call) -> Res
         );
     let listed = Listed {
         listing: &listing,
-        line: Line::Object,
         coding,
         owner,
     };
     Ok(Answer::xml(listed.finish(writer)))
 }
 
-/// Where nothing has versions, every object is the latest version of its key, and its id is `null`.
 pub(crate) async fn versions<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
     let bucket = call.bucket(door, Action::Read).await?;
     let (key_marker, version_marker) = (call.query.text("key-marker"), call.query.text("version-id-marker"));
-    let refuse = |version, message| Err(Fault::argument("version-id-marker", version, message));
-    match (key_marker, version_marker) {
-        (None, Some(version)) => {
-            return refuse(version, "A version-id marker cannot be specified without a key marker.");
-        }
-        (Some(_), Some(version)) if version != NULL_VERSION => return refuse(version, "Invalid version id specified"),
-        (_, Some(_) | None) => {}
+    let (mut query, coding) = (query(&call.query, key_marker)?, coding(&call.query)?);
+    if let Some(version) = version_marker {
+        let text = "A version-id marker cannot be specified without a key marker.";
+        let key = key_marker.ok_or_else(|| Fault::argument("version-id-marker", version, text))?;
+        query.from = VersionBound::After(key.to_owned(), parse_version("version-id-marker", version)?).into();
     }
-    let (query, coding) = (query(&call.query, key_marker)?, coding(&call.query)?);
     let limit = query.limit;
-    let listing = list_objects(&door.store, &bucket, query).await?;
+    let listing = list_versions(&door.store, &bucket, query).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
     let mut writer = Writer::new("ListVersionsResult");
     writer
@@ -104,12 +100,14 @@ pub(crate) async fn versions<S: ObjectStore>(door: &Door<S>, call: Call) -> Resu
         .value("MaxKeys", limit)
         .text("Name", bucket.name.as_str())
         .optional("NextKeyMarker", next.map(|entry| coding.apply(entry.name())))
-        .optional("NextVersionIdMarker", next.and_then(Entry::item).map(|_| NULL_VERSION))
+        .optional(
+            "NextVersionIdMarker",
+            next.and_then(Entry::item).map(|last| last.version.as_str()),
+        )
         .text("Prefix", coding.apply(call.query.get("prefix").unwrap_or_default()))
         .text("VersionIdMarker", version_marker.unwrap_or_default());
     let listed = Listed {
         listing: &listing,
-        line: Line::Version,
         coding,
         owner: Some(bucket.owner.as_str()),
     };

@@ -6,10 +6,10 @@ pub(crate) mod uploads;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName};
 
-use super::response::write_object_checksum;
+use super::response::{with_new_version, write_object_checksum};
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_end;
-use super::{acl, metadata};
+use super::{acl, lock, metadata};
 use crate::bucket::Action;
 use crate::checksum::{Algorithm, ChecksumKind, without_parts};
 use crate::http::answer::Answer;
@@ -33,6 +33,7 @@ pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
         checksum,
     };
     acl::own(&call, &bucket, &mut new.metadata)?;
+    lock::apply_headers(door, &call, &bucket, &mut new.metadata).await?;
     encryption::seal(door, &call, &bucket, &mut new.metadata).await?;
     UploadContext::record(&call.headers, &mut new.metadata);
     let metadata = new.metadata.clone();
@@ -153,7 +154,7 @@ pub(crate) async fn complete<S: ObjectStore>(door: &Door<S>, call: Call) -> Resu
         .text("Location", location);
     write_object_checksum(&mut writer, &info);
     let answer = Answer::xml(writer.finish());
-    let answer = with_end(answer, &call.scene.settings(), &key, &info);
+    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
     Ok(with_encryption(answer, &info.metadata))
 }
 

@@ -11,19 +11,9 @@ use crate::routing::operation::Operation;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::ops::action;
-use crate::s3::ops::read::check_version;
 use crate::store::ObjectStore;
 
 const STATUS: Schema = choice("Status", &["Enabled", "Suspended"]).required();
-/// The Java and Python SDKs of MinIO spell the second element `MFADelete`.
-const VERSIONING: Schema = group(
-    "VersioningConfiguration",
-    &[
-        STATUS,
-        choice("MfaDelete", &["Enabled", "Disabled"]),
-        choice("MFADelete", &["Enabled", "Disabled"]),
-    ],
-);
 const ACCELERATE: Schema = group("AccelerateConfiguration", &[STATUS]);
 const PAYMENT: Schema = group(
     "RequestPaymentConfiguration",
@@ -36,11 +26,7 @@ pub(crate) async fn answer<S: ObjectStore>(
     operation: &'static Operation,
     call: Call,
 ) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
-    if let Some(key) = call.target.key() {
-        check_version(&call)?;
-        door.store.head_object(&bucket, key).await?;
-    }
+    call.bucket(door, action(operation)).await?;
     if operation.method == "DELETE" {
         return Ok(Answer::empty(StatusCode::NO_CONTENT));
     }
@@ -52,14 +38,9 @@ pub(crate) async fn answer<S: ObjectStore>(
     Ok(Answer::empty(StatusCode::OK))
 }
 
-/// Whether the document describes the settings of the bucket, or of an object in it, as they are.
+/// Whether the document describes the settings of the bucket as they are.
 fn is_so(operation: &str, document: &[u8]) -> Result<bool, Fault> {
     Ok(match operation {
-        "PutBucketVersioning" => {
-            let wanted = xml::read(document, &VERSIONING)?;
-            let second_factor = [wanted.text("MfaDelete"), wanted.text("MFADelete")].contains(&Some("Enabled"));
-            wanted.text("Status") == Some("Suspended") && !second_factor
-        }
         "PutBucketAccelerateConfiguration" => xml::read(document, &ACCELERATE)?.text("Status") == Some("Suspended"),
         "PutBucketRequestPayment" => xml::read(document, &PAYMENT)?.text("Payer") == Some("BucketOwner"),
         "PutBucketLogging" => !xml::read(document, &LOGGING)?.has("LoggingEnabled"),

@@ -13,9 +13,10 @@ use crate::error::StoreError;
 use crate::http::answer::Answer;
 use crate::http::fault::{Code, Fault};
 use crate::http::headers;
-use crate::object::{Metadata, ObjectInfo, ObjectKey};
+use crate::object::{Metadata, ObjectInfo};
 use crate::routing::headers::{CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION};
 use crate::routing::operation::Operation;
+use crate::s3::address::Address;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::gate::Gate;
@@ -221,11 +222,10 @@ pub(crate) async fn unlock<S: ObjectStore>(
 pub(crate) async fn head<S: ObjectStore>(
     door: &Door<S>,
     call: &Call,
-    bucket: &BucketInfo,
-    key: &ObjectKey,
+    address: Address<'_>,
 ) -> Result<ObjectInfo, StoreError> {
     let customer = customer_key(door, call, "").ok().flatten();
-    door.store.head_object_with_key(bucket, key, customer.as_ref()).await
+    address.head_with_key(&door.store, customer.as_ref()).await
 }
 
 /// Whether the caller may know of an object what is not in its bytes: under a key of the customer, only who has it.

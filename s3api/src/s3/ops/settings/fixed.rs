@@ -7,20 +7,15 @@ use crate::routing::operation::Operation;
 use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::s3::ops::action;
-use crate::s3::ops::read::check_version;
 use crate::store::ObjectStore;
 
-/// Answers for a bucket or object that exists.
+/// Answers for a bucket that exists.
 pub(crate) async fn answer<S: ObjectStore>(
     door: &Door<S>,
     operation: &'static Operation,
     call: Call,
 ) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
-    if let Some(key) = call.target.key() {
-        check_version(&call)?;
-        door.store.head_object(&bucket, key).await?;
-    }
+    call.bucket(door, action(operation)).await?;
     fixed(operation.name).map(Answer::xml)
 }
 
@@ -28,7 +23,6 @@ pub(crate) async fn answer<S: ObjectStore>(
 fn fixed(operation: &str) -> Result<String, Fault> {
     let (root, content) = match operation {
         "GetBucketAbac" => ("AbacStatus", "<Status>Disabled</Status>".to_owned()),
-        "GetBucketVersioning" => ("VersioningConfiguration", String::new()),
         "GetBucketAccelerateConfiguration" => ("AccelerateConfiguration", String::new()),
         "GetBucketLogging" => ("BucketLoggingStatus", String::new()),
         "GetBucketRequestPayment" => ("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>".to_owned()),
@@ -43,7 +37,6 @@ fn fixed(operation: &str) -> Result<String, Fault> {
         "GetBucketReplication" => return Err(Code::ReplicationConfigurationNotFoundError.into()),
         "GetBucketTagging" => return Err(Code::NoSuchTagSet.into()),
         "GetBucketWebsite" => return Err(Code::NoSuchWebsiteConfiguration.into()),
-        "GetObjectLockConfiguration" => return Err(Code::ObjectLockConfigurationNotFoundError.into()),
         "GetBucketAnalyticsConfiguration"
         | "GetBucketIntelligentTieringConfiguration"
         | "GetBucketInventoryConfiguration"
@@ -52,12 +45,6 @@ fn fixed(operation: &str) -> Result<String, Fault> {
         | "DeleteBucketIntelligentTieringConfiguration"
         | "DeleteBucketInventoryConfiguration"
         | "DeleteBucketMetricsConfiguration" => return Err(Code::NoSuchConfiguration.into()),
-        "GetObjectLegalHold" | "GetObjectRetention" => {
-            return Err(Fault::with(
-                Code::InvalidRequest,
-                "Bucket is missing Object Lock Configuration",
-            ));
-        }
         other => return Err(Fault::not_implemented(other)),
     };
     Ok(document(root, &content))

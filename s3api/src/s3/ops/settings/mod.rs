@@ -9,4 +9,5 @@ pub(crate) mod notification;
 pub(crate) mod ownership;
 pub(crate) mod policy;
 pub(crate) mod public_access;
+pub(crate) mod versioning;
 pub(crate) mod website;

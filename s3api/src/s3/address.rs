@@ -1,0 +1,132 @@
+//! The object or version that a request addresses.
+//!
+//! A request without a version ID uses the store's methods for the current version. The futures of the other methods are
+//! boxed on the paths that every read takes, so that they do not enlarge those requests.
+
+use crate::body::Body;
+use crate::bucket::BucketInfo;
+use crate::encryption::CustomerKey;
+use crate::error::StoreError;
+use crate::http::fault::Fault;
+use crate::object::condition::WriteCondition;
+use crate::object::version::VersionId;
+use crate::object::{BesideChange, ObjectInfo, ObjectKey};
+use crate::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use crate::store::versions::ObjectVersion;
+use crate::store::{ObjectStore, Origin};
+
+/// One version of an object, or else its current version.
+#[derive(Clone, Copy)]
+pub(crate) struct Address<'a> {
+    pub(crate) bucket: &'a BucketInfo,
+    pub(crate) key: &'a ObjectKey,
+    pub(crate) version: Option<&'a VersionId>,
+}
+
+/// Parses a version ID from the request argument `name`.
+pub(crate) fn parse_version(name: &str, text: &str) -> Result<VersionId, Fault> {
+    VersionId::parse(text).ok_or_else(|| Fault::argument(name, text, "Invalid version id specified"))
+}
+
+impl<'a> Address<'a> {
+    fn by_id(self) -> Option<ObjectVersion<'a>> {
+        self.version.map(|version| ObjectVersion { key: self.key, version })
+    }
+
+    pub(crate) async fn get<S: ObjectStore>(self, store: &S) -> Result<S::Reader, StoreError> {
+        match self.by_id() {
+            None => store.get_object(self.bucket, self.key).await,
+            Some(object) => Box::pin(store.get_version(self.bucket, object)).await,
+        }
+    }
+
+    pub(crate) async fn head<S: ObjectStore>(self, store: &S) -> Result<ObjectInfo, StoreError> {
+        match self.by_id() {
+            None => store.head_object(self.bucket, self.key).await,
+            Some(object) => Box::pin(store.head_version(self.bucket, object, None)).await,
+        }
+    }
+
+    pub(crate) async fn head_with_key<S: ObjectStore>(
+        self,
+        store: &S,
+        customer_key: Option<&CustomerKey>,
+    ) -> Result<ObjectInfo, StoreError> {
+        match self.by_id() {
+            None => store.head_object_with_key(self.bucket, self.key, customer_key).await,
+            Some(object) => Box::pin(store.head_version(self.bucket, object, customer_key)).await,
+        }
+    }
+
+    pub(crate) async fn change_beside<S: ObjectStore>(
+        self,
+        store: &S,
+        origin: &Origin,
+        change: BesideChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        match self.by_id() {
+            None => store.change_beside(origin, self.bucket, self.key, change).await,
+            Some(object) => store.change_version_beside(origin, self.bucket, object, change).await,
+        }
+    }
+
+    pub(crate) async fn put_annotation<S: ObjectStore>(
+        self,
+        store: &S,
+        origin: &Origin,
+        put: PutAnnotation,
+        text: Body,
+    ) -> Result<ObjectInfo, StoreError> {
+        match self.by_id() {
+            None => store.put_annotation(origin, self.bucket, self.key, put, text).await,
+            Some(object) => {
+                store
+                    .put_version_annotation(origin, self.bucket, object, put, text)
+                    .await
+            }
+        }
+    }
+
+    pub(crate) async fn get_annotation<S: ObjectStore>(
+        self,
+        store: &S,
+        name: &AnnotationName,
+    ) -> Result<S::Reader, StoreError> {
+        match self.by_id() {
+            None => store.get_annotation(self.bucket, self.key, name).await,
+            Some(object) => store.get_version_annotation(self.bucket, object, name).await,
+        }
+    }
+
+    pub(crate) async fn list_annotations<S: ObjectStore>(
+        self,
+        store: &S,
+        scan: AnnotationScan,
+    ) -> Result<AnnotationPage, StoreError> {
+        match self.by_id() {
+            None => store.list_annotations(self.bucket, self.key, scan).await,
+            Some(object) => store.list_version_annotations(self.bucket, object, scan).await,
+        }
+    }
+
+    pub(crate) async fn delete_annotation<S: ObjectStore>(
+        self,
+        store: &S,
+        origin: &Origin,
+        name: &AnnotationName,
+        condition: WriteCondition,
+    ) -> Result<(), StoreError> {
+        match self.by_id() {
+            None => {
+                store
+                    .delete_annotation(origin, self.bucket, self.key, name, condition)
+                    .await
+            }
+            Some(object) => {
+                store
+                    .delete_version_annotation(origin, self.bucket, object, name, condition)
+                    .await
+            }
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Object Lock, and the rules for changing the versioning state.
+
+use super::version_helpers::id_of;
+use super::{Bench, Finding, Suite, key, ok, refused, same};
+use crate::body::Body;
+use crate::error::StoreError;
+use crate::object::condition::WriteCondition;
+use crate::object::lock::{Bypass, Lock, LockChange, Mode, Retention};
+use crate::object::version::VersionId;
+use crate::object::{Metadata, Timestamp};
+use crate::settings::Setting;
+use crate::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
+use crate::store::versions::ObjectVersion;
+use crate::store::{ObjectStore, PutObject};
+
+/// In the year 2223.
+const FUTURE_MS: u64 = 8_000_000_000_000;
+/// Before the time of any real or simulated clock.
+const PAST_MS: u64 = 1;
+const LOCKED: &StoreError = &StoreError::ObjectLocked;
+
+pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+    suite.case("locks settings", settings).await;
+    suite.case("locks governance", governance).await;
+    suite.case("locks legal hold", legal_hold).await;
+    suite.case("locks default", default_retention).await;
+    // Its bucket cannot be emptied.
+    let case = "locks compliance";
+    let finding = async { compliance(suite.bench(case).await?).await }.await;
+    suite.record(case, finding);
+}
+
+fn retention(mode: Mode, until_ms: u64) -> Option<Retention> {
+    Some(Retention {
+        mode,
+        until: Timestamp::from_ms(until_ms),
+    })
+}
+
+fn retained(mode: Mode, until_ms: u64) -> Lock {
+    Lock {
+        retention: retention(mode, until_ms),
+        legal_hold: false,
+    }
+}
+
+fn metadata_with(lock: Lock) -> Metadata {
+    let mut metadata = Metadata::default();
+    lock.put(&mut metadata);
+    metadata
+}
+
+impl<S: ObjectStore> Bench<'_, S> {
+    async fn enable_lock(&self, default_retention: Option<DefaultRetention>) -> Finding {
+        self.set_versioning(Versioning::Enabled).await?;
+        let document = ObjectLock { default_retention }.document();
+        ok(
+            "enable Object Lock",
+            self.set(Setting::ObjectLock, Some(document)).await,
+        )
+    }
+
+    async fn put_locked(&self, lock: Lock) -> Result<VersionId, String> {
+        let put = PutObject {
+            metadata: metadata_with(lock),
+            ..PutObject::default()
+        };
+        let (key, body) = (key("key"), Body::from_bytes("text"));
+        id_of(&ok(
+            "put",
+            self.store.put_object(&self.origin, &self.bucket, &key, put, body).await,
+        )?)
+    }
+
+    async fn change_lock(&self, version: Option<&VersionId>, change: LockChange) -> Result<Lock, StoreError> {
+        let changed = self
+            .store
+            .change_lock(&self.origin, &self.bucket, &key("key"), version, change)
+            .await;
+        Ok(Lock::of(&changed?.metadata))
+    }
+
+    async fn lock_of(&self, version: &VersionId) -> Result<Lock, String> {
+        Ok(Lock::of(&ok("head", self.head_by_id("key", version).await)?.metadata))
+    }
+}
+
+async fn settings<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    let invalid = |what: &str, result| match result {
+        Err(StoreError::InvalidBucketState(_)) => Ok(()),
+        other => Err(format!("{what}: expected InvalidBucketState, got {other:?}")),
+    };
+    let lock = || bench.set(Setting::ObjectLock, Some(ObjectLock::default().document()));
+    invalid("lock without versioning", lock().await)?;
+    bench.set_versioning(Versioning::Suspended).await?;
+    invalid("lock while suspended", lock().await)?;
+    invalid("remove versioning", bench.set(Setting::Versioning, None).await)?;
+    bench.enable_lock(None).await?;
+    invalid(
+        "suspend",
+        bench.set(Setting::Versioning, Versioning::Suspended.document()).await,
+    )?;
+    invalid("remove the lock", bench.set(Setting::ObjectLock, None).await)
+}
+
+async fn governance<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.enable_lock(None).await?;
+    let id = bench.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
+    let marker = bench.create_marker("key").await?;
+    refused("delete", bench.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+    let change = |retention, bypass| bench.change_lock(Some(&id), LockChange::Retention(retention, bypass));
+    let (shorter, longer) = (
+        retained(Mode::Governance, FUTURE_MS),
+        retained(Mode::Governance, FUTURE_MS + 1),
+    );
+    same("extend", change(longer.retention, Bypass::None).await, Ok(longer))?;
+    for wanted in [shorter.retention, None, retention(Mode::Compliance, FUTURE_MS + 2)] {
+        refused("change without bypass", change(wanted, Bypass::None).await, LOCKED)?;
+    }
+    same("lock after rejected changes", bench.lock_of(&id).await?, longer)?;
+    same(
+        "shorten with bypass",
+        change(shorter.retention, Bypass::Governance).await,
+        Ok(shorter),
+    )?;
+    ok(
+        "delete the marker",
+        bench.remove("key", Some(&marker), Bypass::None).await,
+    )?;
+    ok(
+        "delete with bypass",
+        bench.remove("key", Some(&id), Bypass::Governance).await,
+    )?;
+    refused(
+        "lock a deleted version",
+        change(longer.retention, Bypass::None).await,
+        &StoreError::NoSuchVersion,
+    )
+}
+
+async fn compliance<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.enable_lock(None).await?;
+    let expired = bench.put_locked(retained(Mode::Compliance, PAST_MS)).await?;
+    ok(
+        "delete after the retention",
+        bench.remove("key", Some(&expired), Bypass::None).await,
+    )?;
+    let id = bench.put_locked(retained(Mode::Compliance, FUTURE_MS)).await?;
+    refused(
+        "delete with bypass",
+        bench.remove("key", Some(&id), Bypass::Governance).await,
+        LOCKED,
+    )?;
+    let change = |retention| bench.change_lock(None, LockChange::Retention(retention, Bypass::Governance));
+    for wanted in [
+        None,
+        retention(Mode::Compliance, FUTURE_MS - 1),
+        retention(Mode::Governance, FUTURE_MS + 1),
+    ] {
+        refused("weaken with bypass", change(wanted).await, LOCKED)?;
+    }
+    let longer = retained(Mode::Compliance, FUTURE_MS + 1);
+    same("extend", change(longer.retention).await, Ok(longer))
+}
+
+async fn legal_hold<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.enable_lock(None).await?;
+    let held = Lock {
+        retention: None,
+        legal_hold: true,
+    };
+    let completed = id_of(&bench.put_in_one_part("key", metadata_with(held)).await?)?;
+    let plain = bench.put_locked(Lock::default()).await?;
+    same(
+        "hold the current version",
+        bench.change_lock(None, LockChange::LegalHold(true)).await,
+        Ok(held),
+    )?;
+    let copy = ok("copy", bench.copy_by_id("key", &plain, "copy").await)?;
+    same("lock of a copy", Lock::of(&copy.metadata), Lock::default())?;
+    for id in [&completed, &plain] {
+        refused(
+            "delete with bypass",
+            bench.remove("key", Some(id), Bypass::Governance).await,
+            LOCKED,
+        )?;
+        same(
+            "release",
+            bench.change_lock(Some(id), LockChange::LegalHold(false)).await,
+            Ok(Lock::default()),
+        )?;
+        ok(
+            "delete after the release",
+            bench.remove("key", Some(id), Bypass::None).await,
+        )?;
+    }
+    Ok(())
+}
+
+async fn default_retention<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.enable_lock(None).await?;
+    let earlier = bench.put_locked(Lock::default()).await?;
+    let default = DefaultRetention {
+        mode: Mode::Governance,
+        period: Period::Days(2),
+    };
+    bench.enable_lock(Some(default)).await?;
+    same(
+        "lock of an earlier version",
+        bench.lock_of(&earlier).await?,
+        Lock::default(),
+    )?;
+    let explicit = retained(Mode::Governance, FUTURE_MS);
+    let version = &bench.put_locked(explicit).await?;
+    same("explicit retention", bench.lock_of(version).await?, explicit)?;
+    let object = ObjectVersion {
+        key: &key("key"),
+        version,
+    };
+    let restore = bench
+        .store
+        .restore_version(&bench.origin, &bench.bucket, object, WriteCondition::none());
+    let written = [
+        ok("restore", restore.await)?,
+        ok("put", bench.put("key", "text").await)?,
+        ok("copy", bench.copy_by_id("key", version, "key").await)?,
+        bench.put_in_one_part("key", Metadata::default()).await?,
+    ];
+    for info in written {
+        let id = id_of(&info)?;
+        let got = bench
+            .lock_of(&id)
+            .await?
+            .retention
+            .ok_or("the default retention was not applied")?;
+        // A store may read its clock more than once during a write.
+        let offset_ms = got.until.ms().abs_diff(default.starting_at(info.modified).until.ms());
+        same(
+            "default retention",
+            (got.mode, offset_ms < 3_600_000),
+            (default.mode, true),
+        )?;
+        refused("delete", bench.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Operations on versions that several cases use.
+
+use std::ops::Bound;
+
+use super::{Bench, Finding, key, ok, read, same};
+use crate::body::Body;
+use crate::error::StoreError;
+use crate::object::condition::WriteCondition;
+use crate::object::lock::Bypass;
+use crate::object::version::VersionId;
+use crate::object::{Metadata, ObjectInfo};
+use crate::settings::versioning::Versioning;
+use crate::settings::{Setting, SettingsChange};
+use crate::store::annotations::AnnotationDirective;
+use crate::store::multipart::{Completion, NamedPart};
+use crate::store::versions::{DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, VersionScan};
+use crate::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
+
+/// The version ID that a store must have put into `info`.
+pub(super) fn id_of(info: &ObjectInfo) -> Result<VersionId, String> {
+    VersionId::of(&info.metadata).ok_or_else(|| format!("no version ID in {info:?}"))
+}
+
+impl<S: ObjectStore> Bench<'_, S> {
+    pub(super) async fn set(&self, setting: Setting, document: Option<String>) -> Result<(), StoreError> {
+        let change = SettingsChange::from([(setting, document)]);
+        self.store.change_settings(&self.origin, &self.bucket, change).await
+    }
+
+    pub(super) async fn set_versioning(&self, versioning: Versioning) -> Finding {
+        ok(
+            "set versioning",
+            self.set(Setting::Versioning, versioning.document()).await,
+        )
+    }
+
+    pub(super) async fn put_version(&self, name: &str, text: &'static str) -> Result<VersionId, String> {
+        id_of(&ok("put", self.put(name, text).await)?)
+    }
+
+    pub(super) async fn head_by_id(&self, name: &str, version: &VersionId) -> Result<ObjectInfo, StoreError> {
+        let key = &key(name);
+        self.store
+            .head_version(&self.bucket, ObjectVersion { key, version }, None)
+            .await
+    }
+
+    pub(super) async fn get_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
+        let key = &key(name);
+        let reader = self
+            .store
+            .get_version(&self.bucket, ObjectVersion { key, version })
+            .await?;
+        let size = reader.info().size;
+        read(reader, 0..size).await
+    }
+
+    pub(super) async fn remove(
+        &self,
+        name: &str,
+        version: Option<&VersionId>,
+        bypass: Bypass,
+    ) -> Result<Deletion, StoreError> {
+        let delete = DeleteObject {
+            version: version.cloned(),
+            bypass,
+            ..DeleteObject::default()
+        };
+        self.store.delete(&self.origin, &self.bucket, &key(name), delete).await
+    }
+
+    pub(super) async fn create_marker(&self, name: &str) -> Result<VersionId, String> {
+        let deletion = ok("delete without an ID", self.remove(name, None, Bypass::None).await)?;
+        same("a delete marker is reported", deletion.is_delete_marker, true)?;
+        deletion.version.ok_or_else(|| "the delete marker has no ID".to_owned())
+    }
+
+    /// Copies a version of `from` to the key `to`.
+    pub(super) async fn copy_by_id(&self, from: &str, version: &VersionId, to: &str) -> Result<ObjectInfo, StoreError> {
+        let object = ObjectVersion {
+            key: &key(from),
+            version,
+        };
+        let source = self.store.get_version(&self.bucket, object).await?;
+        let copy = CopyObject {
+            metadata: Metadata::default(),
+            condition: WriteCondition::none(),
+            checksum: None,
+            key: None,
+            annotations: AnnotationDirective::Copy,
+        };
+        self.store
+            .copy_object(&self.origin, source, &self.bucket, &key(to), copy)
+            .await
+    }
+
+    /// Writes an object as a multipart upload, and checks that a repeated completion does not add a version.
+    pub(super) async fn put_in_one_part(&self, name: &str, metadata: Metadata) -> Result<ObjectInfo, String> {
+        let (store, origin, bucket, key) = (self.store, &self.origin, &self.bucket, key(name));
+        let new = NewUpload {
+            metadata,
+            checksum: None,
+        };
+        let upload = ok("create an upload", store.create_upload(origin, bucket, &key, new).await)?;
+        let target = PartTarget { key, upload, number: 1 };
+        let part = ok(
+            "put a part",
+            store.put_part(origin, bucket, &target, Body::from_bytes("part")).await,
+        )?;
+        let parts = vec![NamedPart {
+            number: 1,
+            etag: part.etag,
+            checksum: None,
+        }];
+        let completion = Completion {
+            parts,
+            ..Completion::default()
+        };
+        let complete = || {
+            store.complete_upload(
+                origin,
+                bucket,
+                &target.key,
+                &target.upload,
+                completion.clone(),
+                WriteCondition::none(),
+            )
+        };
+        let info = ok("complete", complete().await)?;
+        same(
+            "ID of a repeated completion",
+            id_of(&ok("complete again", complete().await)?)?,
+            id_of(&info)?,
+        )?;
+        Ok(info)
+    }
+
+    /// All versions under a prefix, by scans of `limit` entries.
+    pub(super) async fn versions(&self, prefix: &str, limit: usize) -> Result<Vec<ListedVersion>, StoreError> {
+        let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        while let Some(from) = next {
+            let scan = VersionScan {
+                prefix: prefix.to_owned(),
+                from,
+                limit,
+            };
+            let page = self.store.scan_versions(&self.bucket, scan).await?;
+            versions.extend(page.entries);
+            next = page.resume;
+        }
+        Ok(versions)
+    }
+
+    /// Checks the history of the key `key`, newest first, and that only the newest version is the latest.
+    pub(super) async fn expect_history(&self, wanted: &[&VersionId]) -> Finding {
+        let listed = ok("scan versions", self.versions("key", 2).await)?;
+        let got = listed.iter().map(|listed| (&listed.version, listed.is_latest));
+        let wanted = wanted.iter().enumerate().map(|(position, id)| (*id, position == 0));
+        same("versions, newest first", got.collect::<Vec<_>>(), wanted.collect())
+    }
+}

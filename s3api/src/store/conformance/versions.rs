@@ -1,0 +1,378 @@
+//! Versions, null versions and delete markers.
+
+use std::ops::Bound;
+
+use futures_util::future::join_all;
+
+use super::version_helpers::id_of;
+use super::{Bench, Finding, Suite, key, ok, read, refused, same};
+use crate::body::Body;
+use crate::error::StoreError;
+use crate::object::condition::WriteCondition;
+use crate::object::lock::Bypass;
+use crate::object::version::VersionId;
+use crate::object::{BesideChange, Metadata};
+use crate::settings::versioning::Versioning;
+use crate::store::ObjectStore;
+use crate::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
+use crate::store::listing::Query;
+use crate::store::versions::{DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, list_versions};
+use crate::tags::HEADER as TAGS;
+
+pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+    suite.case("versions kept", every_write_is_a_version).await;
+    suite.case("versions markers", delete_markers).await;
+    suite.case("versions null", null_versions).await;
+    suite.case("versions conditions", conditions).await;
+    suite.case("versions concurrent", concurrent_writes).await;
+    suite.case("versions listing", listing).await;
+    suite.case("versions emptying", emptying_page_by_page).await;
+    suite.case("versions attachments", tags_annotations_and_restore).await;
+}
+
+async fn every_write_is_a_version<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let first = bench.put_version("key", "one").await?;
+    let second = bench.put_version("key", "two").await?;
+    let completed = id_of(&bench.put_in_one_part("key", Metadata::default()).await?)?;
+    let copied = id_of(&ok(
+        "copy onto the same key",
+        bench.copy_by_id("key", &first, "key").await,
+    )?)?;
+    bench.expect_history(&[&copied, &completed, &second, &first]).await?;
+    for (id, text) in [
+        (&first, "one"),
+        (&second, "two"),
+        (&completed, "part"),
+        (&copied, "one"),
+    ] {
+        same(
+            "content by ID",
+            ok("get", bench.get_by_id("key", id).await)?,
+            text.into(),
+        )?;
+        same(
+            "ID of a read",
+            &id_of(&ok("head", bench.head_by_id("key", id).await)?)?,
+            id,
+        )?;
+    }
+    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    same("ID of the current version", &id_of(&current)?, &copied)?;
+    refused(
+        "ID of another key",
+        bench.head_by_id("other", &first).await,
+        &StoreError::NoSuchVersion,
+    )?;
+    let foreign = VersionId::parse("~").ok_or("the ID has valid syntax")?;
+    refused(
+        "foreign ID",
+        bench.head_by_id("key", &foreign).await,
+        &StoreError::InvalidVersionId,
+    )?;
+
+    for id in [&copied, &second, &second] {
+        let wanted = Deletion {
+            version: Some(id.clone()),
+            is_delete_marker: false,
+        };
+        same(
+            "delete by ID",
+            bench.remove("key", Some(id), Bypass::None).await,
+            Ok(wanted),
+        )?;
+        refused(
+            "deleted version",
+            bench.get_by_id("key", id).await,
+            &StoreError::NoSuchVersion,
+        )?;
+    }
+    bench.expect_history(&[&completed, &first]).await?;
+    same(
+        "the previous version is current",
+        bench.get("key").await,
+        Ok("part".into()),
+    )?;
+    same("current keys", bench.keys("", 10).await, Ok(vec!["key".to_owned()]))
+}
+
+async fn delete_markers<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let object = bench.put_version("key", "one").await?;
+    let (lower, upper) = (bench.create_marker("key").await?, bench.create_marker("key").await?);
+    bench.expect_history(&[&upper, &lower, &object]).await?;
+    for (read, marker) in [
+        (bench.get("key").await, &upper),
+        (bench.get_by_id("key", &lower).await, &lower),
+    ] {
+        if !matches!(&read, Err(StoreError::DeleteMarker { version, .. }) if version == marker) {
+            return Err(format!("expected the delete marker {marker}, got {read:?}"));
+        }
+    }
+    same("current keys", bench.keys("", 10).await, Ok(Vec::new()))?;
+    for marker in [&lower, &upper] {
+        let deletion = ok("delete a marker", bench.remove("key", Some(marker), Bypass::None).await)?;
+        same("a removed marker is reported", deletion.is_delete_marker, true)?;
+    }
+    same("undeleted object", bench.get("key").await, Ok("one".into()))?;
+    ok(
+        "delete the last version",
+        bench.remove("key", Some(&object), Bypass::None).await,
+    )?;
+    refused("key without versions", bench.get("key").await, &StoreError::NoSuchKey)?;
+
+    ok("delete_object of a missing key", bench.delete("key").await)?;
+    let listed = ok("scan versions", bench.versions("", 10).await)?;
+    same(
+        "a lone marker",
+        listed.iter().map(|listed| listed.object.is_none()).collect(),
+        vec![true],
+    )?;
+    let deleted = bench.store.delete_bucket(&bench.origin, &bench.bucket).await;
+    refused("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
+}
+
+async fn null_versions<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    let null = VersionId::null();
+    let plain = ok("put", bench.put("key", "plain").await)?;
+    same("ID without versioning", VersionId::of(&plain.metadata), None)?;
+    bench.expect_history(&[&null]).await?;
+    bench.set_versioning(Versioning::Enabled).await?;
+    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    same("ID of an older object", &id_of(&current)?, &null)?;
+    let first = bench.put_version("key", "one").await?;
+    bench.expect_history(&[&first, &null]).await?;
+    same("null version", bench.get_by_id("key", &null).await, Ok("plain".into()))?;
+
+    bench.set_versioning(Versioning::Suspended).await?;
+    same("ID while suspended", &bench.put_version("key", "new").await?, &null)?;
+    bench.expect_history(&[&null, &first]).await?;
+    same(
+        "replaced null version",
+        bench.get_by_id("key", &null).await,
+        Ok("new".into()),
+    )?;
+    same("marker while suspended", &bench.create_marker("key").await?, &null)?;
+    bench.expect_history(&[&null, &first]).await?;
+
+    bench.set_versioning(Versioning::Enabled).await?;
+    let second = bench.put_version("key", "two").await?;
+    bench.expect_history(&[&second, &null, &first]).await?;
+    ok(
+        "delete the null version",
+        bench.remove("key", Some(&null), Bypass::None).await,
+    )?;
+    bench.expect_history(&[&second, &first]).await
+}
+
+async fn conditions<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let old = ok("create", bench.put_if("key", "one", WriteCondition::create()).await)?;
+    let if_old = || WriteCondition::replace(old.etag.clone());
+    let new = ok("replace", bench.put_if("key", "two", if_old()).await)?;
+    let if_new = || WriteCondition::replace(new.etag.clone());
+    let failed = &StoreError::PreconditionFailed;
+    refused(
+        "replace a noncurrent version",
+        bench.put_if("key", "x", if_old()).await,
+        failed,
+    )?;
+    refused(
+        "delete a noncurrent version",
+        bench.delete_if("key", if_old()).await,
+        failed,
+    )?;
+    let version = Some(id_of(&old)?);
+    for (condition, wanted) in [(if_new(), Err(failed.clone())), (if_old(), Ok(()))] {
+        let delete = DeleteObject {
+            version: version.clone(),
+            condition,
+            bypass: Bypass::None,
+        };
+        let deleted = bench
+            .store
+            .delete(&bench.origin, &bench.bucket, &key("key"), delete)
+            .await;
+        same("conditional delete by ID", deleted.map(drop), wanted)?;
+    }
+    bench.expect_history(&[&id_of(&new)?]).await?;
+    ok("conditional delete", bench.delete_if("key", if_new()).await)?;
+    refused(
+        "replace a marker",
+        bench.put_if("key", "x", if_new()).await,
+        &StoreError::NoSuchKey,
+    )?;
+    ok(
+        "create over a marker",
+        bench.put_if("key", "three", WriteCondition::create()).await,
+    )
+    .map(drop)
+}
+
+async fn concurrent_writes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let written = join_all((0..8).map(|_| bench.put_version("key", "same"))).await;
+    let mut written = written.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let listed = ok("scan versions", bench.versions("", 3).await)?;
+    let mut listed: Vec<VersionId> = listed.into_iter().map(|listed| listed.version).collect();
+    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    same(
+        "the current version is listed first",
+        listed.first(),
+        Some(&id_of(&current)?),
+    )?;
+    written.sort();
+    listed.sort();
+    listed.dedup();
+    same("one version for each write", listed, written)
+}
+
+async fn listing<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let mut wanted = Vec::new();
+    for name in ["e", "d/2", "d/1", "a\0", "a"] {
+        wanted.push((name, bench.put_version(name, "one").await?, Some(3)));
+        wanted.push((name, bench.create_marker(name).await?, None));
+        wanted.push((name, bench.put_version(name, "three").await?, Some(5)));
+    }
+    wanted.reverse();
+    for (prefix, limit) in [("", 1), ("", 4), ("", 100), ("a", 2), ("d/", 3), ("x", 1)] {
+        let listed = ok("scan versions", bench.versions(prefix, limit).await)?;
+        let got = listed.iter().map(|listed| {
+            (
+                listed.key.as_str(),
+                listed.version.clone(),
+                listed.object.as_ref().map(|object| object.size),
+            )
+        });
+        let wanted = wanted.iter().filter(|(name, ..)| name.starts_with(prefix)).cloned();
+        same("versions in order", got.collect::<Vec<_>>(), wanted.collect())?;
+    }
+    let query = Query {
+        prefix: String::new(),
+        delimiter: Some("/".to_owned()),
+        from: VersionBound::Key(Bound::Excluded("a".to_owned())).into(),
+        limit: 5,
+    };
+    let listing = ok("list versions", list_versions(bench.store, &bench.bucket, query).await)?;
+    let names = listing.entries.iter().map(|entry| entry.name()).collect();
+    same(
+        "folded page",
+        (names, listing.truncated),
+        (vec!["a\0", "a\0", "a\0", "d/", "e"], true),
+    )
+}
+
+/// Clients delete each page before they request the next, so the position is a version that no longer exists.
+async fn emptying_page_by_page<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    for versioning in [Versioning::Enabled, Versioning::Suspended, Versioning::Enabled] {
+        bench.set_versioning(versioning).await?;
+        for name in ["a", "a", "b"] {
+            bench.put_version(name, "text").await?;
+        }
+    }
+    let mut next = Some(VersionBound::Key(Bound::Unbounded));
+    while let Some(from) = next.take() {
+        let query = Query {
+            prefix: String::new(),
+            delimiter: None,
+            from: from.into(),
+            limit: 1,
+        };
+        let listing = ok("list versions", list_versions(bench.store, &bench.bucket, query).await)?;
+        for ListedVersion { key, version, .. } in listing.entries.iter().filter_map(|entry| entry.item()) {
+            ok(
+                "delete by ID",
+                bench.remove(key.as_str(), Some(version), Bypass::None).await,
+            )?;
+            next = listing
+                .truncated
+                .then(|| VersionBound::After(key.to_string(), version.clone()));
+        }
+    }
+    same("remaining versions", bench.versions("", 10).await, Ok(Vec::new()))
+}
+
+async fn tags_annotations_and_restore<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+    bench.set_versioning(Versioning::Enabled).await?;
+    let (store, origin, bucket, key) = (bench.store, &bench.origin, &bench.bucket, &key("key"));
+    let (first, second) = (
+        bench.put_version("key", "one").await?,
+        bench.put_version("key", "two").await?,
+    );
+    let old = ObjectVersion { key, version: &first };
+    let change = BesideChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
+    let tagged = ok(
+        "tag a version",
+        store.change_version_beside(origin, bucket, old, change).await,
+    )?;
+    same("ID of the tagged version", &id_of(&tagged)?, &first)?;
+    let name = ok("name", AnnotationName::parse("note"))?;
+    let put = PutAnnotation {
+        name: name.clone(),
+        object: WriteCondition::none(),
+    };
+    ok(
+        "annotate a version",
+        store
+            .put_version_annotation(origin, bucket, old, put, Body::from_bytes("text"))
+            .await,
+    )?;
+    let current = ok("head", store.head_object(bucket, key).await)?;
+    same("tags of the current version", current.metadata.beside.get(TAGS), None)?;
+    let of_current = ok(
+        "list annotations",
+        store.list_annotations(bucket, key, AnnotationScan::first(9)).await,
+    )?;
+    same("annotations of the current version", of_current.entries.len(), 0)?;
+
+    let restored = store
+        .restore_version(origin, bucket, old, WriteCondition::create())
+        .await;
+    refused("restore over an object", restored, &StoreError::PreconditionFailed)?;
+    let marker = bench.create_marker("key").await?;
+    let restored = ok(
+        "restore",
+        store
+            .restore_version(origin, bucket, old, WriteCondition::create())
+            .await,
+    )?;
+    bench
+        .expect_history(&[&id_of(&restored)?, &marker, &second, &first])
+        .await?;
+    same(
+        "restored tags",
+        restored.metadata.beside.get(TAGS),
+        tagged.metadata.beside.get(TAGS),
+    )?;
+    same("restored ETag", &restored.etag, &tagged.etag)?;
+
+    let text = ok(
+        "get an annotation",
+        store.get_version_annotation(bucket, old, &name).await,
+    )?;
+    same("annotation by ID", read(text, 0..4).await, Ok("text".into()))?;
+    ok(
+        "delete an annotation",
+        store
+            .delete_version_annotation(origin, bucket, old, &name, WriteCondition::none())
+            .await,
+    )?;
+    let of_old = ok(
+        "list annotations",
+        store
+            .list_version_annotations(bucket, old, AnnotationScan::first(9))
+            .await,
+    )?;
+    same("annotations of the old version", of_old.entries.len(), 0)?;
+    ok(
+        "delete the old version",
+        bench.remove("key", Some(&first), Bypass::None).await,
+    )?;
+    same("restored content", bench.get("key").await, Ok("one".into()))?;
+    let text = ok(
+        "get the restored annotation",
+        store.get_annotation(bucket, key, &name).await,
+    )?;
+    same("restored annotation", read(text, 0..4).await, Ok("text".into()))
+}

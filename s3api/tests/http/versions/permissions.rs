@@ -1,0 +1,182 @@
+//! Who may use versions and locks.
+
+use serde_json::{Value, json};
+use trellis_s3api::bucket::{Access, EVERYONE};
+
+use super::locks::{BYPASS, FUTURE, HOLD, MODE, put_hold, put_retained, put_retention, with_object_lock};
+use super::{MARKER, TAGS, copy, delete_many, id, versioned};
+use crate::common::{Call, Server};
+use crate::rights::access::by_guest;
+use crate::rights::condition_keys::{set_policy, statement};
+use crate::rights::grant;
+
+fn rule(effect: &str, actions: &[&str], condition: Value) -> Value {
+    let mut statement = statement(effect, condition);
+    statement["Action"] = actions.iter().map(|action| format!("s3:{action}")).collect();
+    statement
+}
+
+async fn allow(server: &Server, actions: &[&str]) {
+    set_policy(server, rule("Allow", actions, json!({}))).await;
+}
+
+async fn is_allowed(server: &Server, call: Call) -> bool {
+    let answer = by_guest(call).send(server).await;
+    let is_denied = answer.elements("Code") == ["AccessDenied"];
+    assert!(is_denied || answer.status < 300, "{}", answer.text());
+    !is_denied
+}
+
+#[tokio::test]
+async fn a_version_needs_the_version_action_and_only_that() {
+    let (server, old, new) = versioned().await;
+    let at = |method, query: &str| Call::new(method, &format!("/bucket/key?{query}versionId={old}"));
+    for (call, of_current, of_version) in [
+        (at("GET", ""), "GetObject", "GetObjectVersion"),
+        (copy("/bucket/copy", &old), "GetObject", "GetObjectVersion"),
+        (at("GET", "acl&"), "GetObjectAcl", "GetObjectVersionAcl"),
+        (at("GET", "tagging&"), "GetObjectTagging", "GetObjectVersionTagging"),
+        (
+            at("PUT", "tagging&").body(TAGS),
+            "PutObjectTagging",
+            "PutObjectVersionTagging",
+        ),
+        (at("DELETE", ""), "DeleteObject", "DeleteObjectVersion"),
+        (delete_many(&[&new]), "DeleteObject", "DeleteObjectVersion"),
+    ] {
+        allow(&server, &["PutObject", of_current]).await;
+        assert!(!is_allowed(&server, call.clone()).await, "{of_current}");
+        allow(&server, &["PutObject", of_version]).await;
+        assert!(is_allowed(&server, call).await, "{of_version}");
+    }
+}
+
+#[tokio::test]
+async fn a_public_bucket_exposes_neither_old_versions_nor_markers() {
+    let (server, old, _) = versioned().await;
+    grant(&server, EVERYONE, Access::Read);
+    let get = |path: &str| Call::new("GET", path).anonymous().send(&server);
+    get("/bucket/key").await.expect(200, "");
+    get(&format!("/bucket/key?versionId={old}"))
+        .await
+        .expect(403, "AccessDenied");
+    let marker = id(&server.delete("/bucket/key").await);
+    for path in ["/bucket/key".to_owned(), format!("/bucket/key?versionId={marker}")] {
+        let answer = get(&path).await;
+        assert_eq!((answer.status, answer.header(MARKER)), (403, None));
+    }
+}
+
+#[tokio::test]
+async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
+    let (server, old, new) = versioned().await;
+    let at = |query: &str, version: &str| format!("/bucket/key?{query}versionId={version}");
+    server.put(&at("tagging&", &old), TAGS).await.expect(200, "");
+    for condition in [
+        json!({"s3:ExistingObjectTag/color": "red"}),
+        json!({"s3:VersionId": old}),
+    ] {
+        let actions = ["GetObjectVersion", "GetObjectVersionTagging"];
+        set_policy(&server, rule("Allow", &actions, json!({"StringEquals": condition}))).await;
+        for query in ["", "tagging&"] {
+            assert!(is_allowed(&server, Call::new("GET", &at(query, &old))).await);
+            assert!(!is_allowed(&server, Call::new("GET", &at(query, &new))).await);
+        }
+    }
+    server.delete("/bucket?policy").await.expect(204, "");
+    let share = Call::new("PUT", "/bucket/key?acl").header("x-amz-acl", "public-read");
+    share.send(&server).await.expect(200, "");
+    assert!(is_allowed(&server, Call::new("GET", &at("", &new))).await);
+    assert!(!is_allowed(&server, Call::new("GET", &at("", &old))).await);
+}
+
+#[tokio::test]
+async fn a_writer_sets_locks_but_needs_a_policy_to_bypass_them() {
+    let server = with_object_lock().await;
+    grant(&server, crate::common::GUEST, Access::ReadWrite);
+    let version = id(&by_guest(put_retained("GOVERNANCE", FUTURE)).send(&server).await);
+    for call in [
+        put_hold("ON"),
+        put_hold("OFF"),
+        put_retention("GOVERNANCE", "2201-01-01T00:00:00Z"),
+    ] {
+        assert!(is_allowed(&server, call).await);
+    }
+    let bypassing =
+        [put_retention("GOVERNANCE", FUTURE), delete_many(&[&version])].map(|call| call.header(BYPASS, "true"));
+    let configuring = ["/bucket?versioning", "/bucket?object-lock"].map(|path| Call::new("PUT", path));
+    for call in bypassing.clone().into_iter().chain(configuring) {
+        assert!(!is_allowed(&server, call).await);
+    }
+    allow(&server, &["BypassGovernanceRetention"]).await;
+    for call in bypassing {
+        assert!(is_allowed(&server, call).await);
+    }
+}
+
+#[tokio::test]
+async fn lock_headers_need_their_own_permissions() {
+    let server = with_object_lock().await;
+    let put = || put_retained("GOVERNANCE", FUTURE).header(HOLD, "ON");
+    for missing in ["PutObjectRetention", "PutObjectLegalHold"] {
+        set_policy(
+            &server,
+            json!([statement("Allow", json!({})), rule("Deny", &[missing], json!({}))]),
+        )
+        .await;
+        assert!(!is_allowed(&server, put()).await, "{missing}");
+    }
+    let mut public = statement("Allow", json!({}));
+    public["Principal"] = json!("*");
+    set_policy(&server, public).await;
+    put().anonymous().send(&server).await.expect(400, "InvalidArgument");
+    assert!(is_allowed(&server, put()).await);
+    for (action, shown) in [
+        ("GetObjectRetention", [true, false]),
+        ("GetObjectLegalHold", [false, true]),
+    ] {
+        allow(&server, &["GetObject", action]).await;
+        let head = by_guest(Call::new("HEAD", "/bucket/key")).send(&server).await;
+        assert_eq!([MODE, HOLD].map(|name| head.header(name).is_some()), shown);
+    }
+}
+
+#[tokio::test]
+async fn lock_conditions_apply_to_headers_and_documents() {
+    // The server's clock shows 2013-05-24, so this is 10 days ahead.
+    let (soon, later) = ("2013-06-03T00:00:00Z", "2013-06-03t00:00:01z");
+    for (condition, mode, until) in [
+        (
+            json!({"StringEquals": {"s3:object-lock-mode": "COMPLIANCE"}}),
+            "COMPLIANCE",
+            soon,
+        ),
+        (
+            json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "10"}}),
+            "GOVERNANCE",
+            later,
+        ),
+        (
+            json!({"DateGreaterThan": {"s3:object-lock-retain-until-date": soon}}),
+            "GOVERNANCE",
+            later,
+        ),
+    ] {
+        let server = with_object_lock().await;
+        set_policy(
+            &server,
+            json!([statement("Allow", json!({})), statement("Deny", condition)]),
+        )
+        .await;
+        for request in [put_retained, put_retention] {
+            assert!(is_allowed(&server, request("GOVERNANCE", soon)).await);
+            assert!(!is_allowed(&server, request(mode, until)).await, "{mode} {until}");
+        }
+    }
+    let server = with_object_lock().await;
+    server.put("/bucket/key", "text").await.expect(200, "");
+    let only_on = json!({"StringEquals": {"s3:object-lock-legal-hold": "ON"}});
+    set_policy(&server, rule("Allow", &["PutObjectLegalHold"], only_on)).await;
+    assert!(is_allowed(&server, put_hold("ON")).await);
+    assert!(!is_allowed(&server, put_hold("OFF").header(HOLD, "ON")).await);
+}
