@@ -43,6 +43,8 @@ pub(crate) mod table {
         COUNTED_AT = b'U';
         /// The stamp ceiling of each partition.
         CEILINGS = b'c';
+        /// Marks on versioned keys whose current row disagrees with their version rows.
+        DISAGREEMENTS = b'd';
         /// Undelivered events, subdivided by [`event_record`](super::event_record).
         EVENTS = b'e';
         /// The purge watermark of each partition.
@@ -130,6 +132,7 @@ mod tests {
         assert_eq!(table::CORRUPT_KEYS, b'!');
         assert_eq!(table::COUNTED_AT, b'U');
         assert_eq!(table::CEILINGS, b'c');
+        assert_eq!(table::DISAGREEMENTS, b'd');
         assert_eq!(table::EVENTS, b'e');
         assert_eq!(table::FLOORS, b'f');
         assert_eq!(table::HEADS, b'h');

@@ -297,6 +297,26 @@ flaws! {
     NullRefusalUnsettled,
     /// A conditional PUT of the null version starts again only if its chosen proposal can never have been activated.
     ActivatedNullRepeated,
+    /// An attempt to write a version with blocks is sent only after it is in the attempt log.
+    AttemptSentUnlogged,
+    /// An attempt log is removed only if every attempt is dead, not just the last one.
+    OnlyLastAttemptExamined,
+    /// An attempt log is removed only if it has not changed since its attempts were examined.
+    ChangedLogRemoved,
+    /// A version that shares the blocks of another verifies its source after it has appended to the attempt log.
+    SharedSourceUnverified,
+    /// An object from before versioning stays alive while its attempt log is live.
+    SharedLegacyObjectCollected,
+    /// A replica adopts the gate that a versioned request carries before it serves the request.
+    VersionedGateNotAdopted,
+    /// A versioned gate rejects unversioned writes.
+    UnversionedWriteAdmitted,
+    /// An unversioned read is repeated as a versioned one if any replica reports a versioned gate.
+    UnversionedReadTrusted,
+    /// A gate with versioning enabled rejects changes from a coordinator that takes it to be suspended.
+    SuspendedWriteAdmitted,
+    /// The null version is locked only after every replica has adopted the gate and holds the same null version.
+    NullVersionLockedOnQuorum,
 }
 
 /// Which guards are left out.

@@ -19,12 +19,26 @@
 //!
 //! A gate is written under the ballot of the bucket row state that it reflects. That ballot increases with every
 //! change, so a delayed message from a superseded deletion cannot override the decision of a newer one.
+//!
+//! # Versioning (claim V7)
+//!
+//! The gate also reflects the bucket's versioning state, because coordinators work from a cached bucket row.
+//!
+//! - A versioned request carries the gate that its coordinator derived from the bucket's row. A replica
+//!   [adopts](GateState::adopted) that gate if it is newer, so every replica that has served such a request has a versioned
+//!   gate, which it never loses.
+//! - A versioned gate [rejects](Gate::refuses_unversioned) unversioned writes to objects, and
+//!   [invalidates](Gate::invalidates_unversioned_read) the unversioned reads that encounter it. The coordinator then reads the
+//!   bucket's row again.
+//! - A gate with versioning enabled [rejects](GateState::refuses_versioned) changes that assume it is suspended.
+//! - A stale coordinator can still leave a null version on a minority, which later replaces the previous null version. Before
+//!   the null version is locked, the key is therefore reconciled on [every replica](null_lock_needs_all_replicas).
 
 use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
-use crate::register::{Accepted, OpId, Request, Value};
+use crate::register::{Accepted, OpId, Purpose, Request, Value};
 use crate::row::BucketState;
 use crate::stamp::Stamp;
 
@@ -43,19 +57,74 @@ impl Gate {
     /// Is the request one that a gate in this state refuses? Only those that would make a live value held.
     pub fn refuses<V: Value, R: Rules>(self, request: &Request<V>) -> bool {
         let live = |new: &Accepted<V>| new.content.live().is_some();
-        match (self, request) {
-            (Gate::Closed, Request::Write(new) | Request::WriteBack(new) | Request::Accept(new)) => {
-                live(new) && !R::lacks(Flaw::GateUnchecked)
+        match request {
+            Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
+                self.is_closed() && live(new) && !R::lacks(Flaw::GateUnchecked)
             }
-            (Gate::Closed, Request::Read(_) | Request::Prepare { .. }) | (Gate::Open, _) => false,
+            Request::Read(_) | Request::Prepare { .. } => false,
         }
     }
+
+    /// Whether the bucket is being deleted, or has been.
+    pub fn is_closed(self) -> bool {
+        matches!(self, Gate::Closed | Gate::ClosedVersioned)
+    }
+
+    /// Whether versioning has ever been enabled or suspended in the bucket.
+    pub fn is_versioned(self) -> bool {
+        !matches!(self, Gate::Open | Gate::Closed)
+    }
+
+    /// Combines the reports of two replicas. The result is closed if either is, and versioned if either is.
+    pub fn combined(self, other: Gate) -> Gate {
+        match (
+            self.is_closed() || other.is_closed(),
+            self.is_versioned() || other.is_versioned(),
+        ) {
+            (true, true) => Gate::ClosedVersioned,
+            (true, false) => Gate::Closed,
+            (false, _) => self.max(other),
+        }
+    }
+
+    /// Whether the gate rejects an unversioned request for an object's row. Repairs are admitted, because they only carry a
+    /// value that some replica already holds.
+    pub fn refuses_unversioned<V, R: Rules>(self, request: &Request<V>) -> bool {
+        let is_new = match request {
+            Request::Write(_) => true,
+            Request::Prepare { purpose, .. } => *purpose == Purpose::Propose,
+            Request::Read(_) | Request::WriteBack(_) | Request::Accept(_) => false,
+        };
+        is_new && self.is_versioned() && !R::lacks(Flaw::UnversionedWriteAdmitted)
+    }
+
+    /// Whether an unversioned read must be repeated as a versioned one. `self` combines the gates in its replies.
+    pub fn invalidates_unversioned_read<R: Rules>(self) -> bool {
+        self.is_versioned() && !R::lacks(Flaw::UnversionedReadTrusted)
+    }
+}
+
+/// Whether every replica, rather than a quorum, must take part in the reconciliation that precedes the first lock of a null
+/// version.
+pub fn null_lock_needs_all_replicas<R: Rules>() -> bool {
+    !R::lacks(Flaw::NullVersionLockedOnQuorum)
 }
 
 impl GateState {
     /// Does an answer of a replica with this gate count for the listing of the deletion that closed it under `ballot`?
     pub fn counts_for<R: Rules>(self, ballot: Stamp) -> bool {
-        (self.gate == Gate::Closed && self.ballot == ballot) || R::lacks(Flaw::ListBeforeGate)
+        (self.gate.is_closed() && self.ballot == ballot) || R::lacks(Flaw::ListBeforeGate)
+    }
+
+    /// The gate that a replica stores, durably, before it responds to a versioned request that carries `carried`.
+    pub fn adopted<R: Rules>(self, carried: GateState) -> Option<GateState> {
+        (carried.ballot > self.ballot && !R::lacks(Flaw::VersionedGateNotAdopted)).then_some(carried)
+    }
+
+    /// Whether this gate, after adoption, rejects a versioned request that carries `carried`.
+    pub fn refuses_versioned<V, R: Rules>(self, carried: GateState, request: &Request<V>) -> bool {
+        let is_stale = self.gate == Gate::Enabled && carried.gate == Gate::Suspended;
+        is_stale && !matches!(request, Request::Read(_)) && !R::lacks(Flaw::SuspendedWriteAdmitted)
     }
 }
 

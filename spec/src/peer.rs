@@ -18,8 +18,10 @@ use crate::layout::{self, Admitted, Knowledge, LayoutMark, Partition, Refusal, V
 use crate::listing::{Deleted, Scanned};
 use crate::quorum::NodeId;
 use crate::register::{Cell, Purpose, Reply, Request, Served, Value};
-use crate::row::{BlockName, BlockReference, Gate, Row, RowKey, Summary, VersionId};
+use crate::row::{BlockName, BlockReference, BucketId, Gate, Object, Row, RowKey, Summary, VersionId, VersionedKey};
 use crate::stamp::Stamp;
+use crate::version;
+use crate::version::page::{CurrentPage, VersionsPage};
 
 /// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -120,6 +122,41 @@ pub enum Call {
         /// At most so many.
         limit: u64,
     },
+    /// A request about one key of a versioned bucket.
+    Key {
+        /// The key.
+        key: VersionedKey,
+        /// The gate according to the sender.
+        gate: GateState,
+        /// The request.
+        request: version::Request<Object>,
+    },
+    /// Requests the current versions in a range of a versioned bucket.
+    ListCurrent(KeyRange),
+    /// Requests all versions in a range of a versioned bucket.
+    ListVersions {
+        /// The range.
+        range: KeyRange,
+        /// For the first key of the range, only versions with lower stamps are requested.
+        below: Option<Stamp>,
+    },
+}
+
+/// A range of object keys in a versioned bucket.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct KeyRange {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The shard of the bucket's index.
+    pub shard: u16,
+    /// The gate according to the sender.
+    pub gate: GateState,
+    /// The prefix of all keys in the range.
+    pub prefix: RowKey,
+    /// The first key, inclusive. It is not below `prefix`.
+    pub from: RowKey,
+    /// The maximum number of rows to read from each table.
+    pub limit: u32,
 }
 
 impl Call {
@@ -129,6 +166,7 @@ impl Call {
         match self {
             Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => true,
             Call::Report(_) | Call::Forget(_) => true,
+            Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => true,
             Call::StoreBlock(_) | Call::ReferBlock(_) | Call::FetchBlock(_) | Call::PullReferences { .. } => false,
             Call::Pull { .. } | Call::Digest(_) | Call::Leaves(_) | Call::FetchWithin { .. } => false,
         }
@@ -189,6 +227,22 @@ pub enum Answer {
     Summaries(Scanned<RowKey, Summary>),
     /// To `Skip`.
     Deleted(Deleted<RowKey>),
+    /// To `Key`.
+    Key {
+        /// The response.
+        response: version::Response<Object>,
+        /// The replica's gate.
+        gate: Gate,
+    },
+    /// To `ListCurrent`.
+    Current(CurrentPage),
+    /// To `ListVersions`.
+    Versions {
+        /// The page.
+        page: VersionsPage<Summary>,
+        /// The replica's gate.
+        gate: Gate,
+    },
 }
 
 /// One node.
@@ -219,23 +273,29 @@ pub fn serve_row<V: Value, R: Rules>(
     skew_us: u64,
     request: &Request<V>,
 ) -> Served<V> {
-    if stored.gate.gate.refuses::<V, R>(request) {
-        return Served {
-            reply: Reply::Gated,
-            changed: None,
-        };
+    match rejection::<V, R>((&stored.cell, stored.floor), stored.gate.gate, now_us, skew_us, request) {
+        Some(reply) => Served { reply, changed: None },
+        None => stored.cell.serve::<R>(stored.floor, request),
+    }
+}
+
+/// The reply with which the gate or the limit on clock skew rejects a request for a row, before the row's own rule applies.
+pub fn rejection<V: Value, R: Rules>(
+    (cell, floor): (&Cell<V>, Stamp),
+    gate: Gate,
+    now_us: u64,
+    skew_us: u64,
+    request: &Request<V>,
+) -> Option<Reply<V>> {
+    if gate.refuses::<V, R>(request) {
+        return Some(Reply::Gated);
     }
     // Going on above what this very row holds, or held until it was forgotten, is never refused, no matter what the
     // clock says after a restart.
-    let held = stored.cell.promised.max(stored.cell.reports(stored.floor)).time;
+    let held = cell.promised.max(cell.reports(floor)).time;
     let latest_us = now_us.max(held).saturating_add(skew_us);
-    if new_stamp(request).is_some_and(|stamp| stamp.time > latest_us) {
-        return Served {
-            reply: Reply::TooFarAhead,
-            changed: None,
-        };
-    }
-    stored.cell.serve::<R>(stored.floor, request)
+    let is_ahead = new_stamp(request).is_some_and(|stamp| stamp.time > latest_us);
+    is_ahead.then_some(Reply::TooFarAhead)
 }
 
 /// The stamp of a request that brings a new one into the world. Carrying on what is there is never refused.

@@ -106,8 +106,8 @@ impl<R: Rules> DropBucket<R> {
     fn set_gate(&mut self, gate: GateState) -> Move {
         // The same write again is the same operation: a deletion whose view rose closes the gate once more.
         let op = match gate.gate {
-            Gate::Open => op_id(self.me, GATE_OPENED),
-            Gate::Closed => op_id(self.me, GATE_CLOSED),
+            Gate::Open | Gate::Enabled | Gate::Suspended => op_id(self.me, GATE_OPENED),
+            Gate::Closed | Gate::ClosedVersioned => op_id(self.me, GATE_CLOSED),
         };
         let content = Content::Value(Cargo::Gate(gate.gate));
         let mut write = Write::new(WriteMode::Strict, self.sets.clone(), op, content, u64::MAX);

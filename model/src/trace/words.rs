@@ -230,6 +230,8 @@ fn value(row: &Row) -> String {
         Row::AccessKey(_) => "an access key".to_owned(),
         Row::Entry(_) => "an entry".to_owned(),
         Row::Annotation(_) => "an annotation".to_owned(),
+        Row::Version(_) => "a version".to_owned(),
+        Row::AttemptLog(_) => "an attempt log".to_owned(),
         Row::Extended(_) => "a row with additional fields".to_owned(),
     }
 }

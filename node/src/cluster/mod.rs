@@ -30,13 +30,16 @@ pub use changes::Changes;
 pub use common::amount::{Amount, Count};
 pub use common::limits::{LimitError, Limits};
 pub(crate) use comparison::{compare_now, recheck_blocks};
+pub(crate) use coordinator::Contention;
 pub use coordinator::Coordinator;
+pub(crate) use coordinator::attempt_log::{AttemptLogs, Examined, LogUse};
 pub use coordinator::blocks::BlockError;
 pub use coordinator::conditional::Swapped;
 pub use coordinator::listing::Listed;
 pub use coordinator::operations::{ClusterError, Found};
 pub use coordinator::place::Target;
 pub use coordinator::usage::Usage;
+pub(crate) use coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
 pub(crate) use coordinator::watched;
 pub(crate) use events::EventPeers;
 pub(crate) use gc::blocks::deleted_with_bucket;
@@ -68,6 +71,7 @@ pub use peers::logs::PeerLogs;
 pub use peers::standing::{Life, Standing};
 pub use replica::summary::Span;
 pub(crate) use replica::summary::{Listable, checksum_of};
+pub(crate) use replica::versions::GATE_OP;
 pub use replica::{Replica, ReplicaService};
 pub use transition::elect::{ElectError, Elected};
 pub(crate) use transition::elect::{elect, force};
@@ -76,5 +80,7 @@ pub use transition::migration::{Gatekeeper, Movers};
 pub use transition::plan;
 pub use transition::remains::Remains;
 pub use wire::{
-    DecodeError, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, decode, encode,
+    DecodeError, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, SINCE_EXTENDED_ROWS,
+    SINCE_VERSIONING, decode, encode,
 };
+pub(crate) use wire::{extended_row, object_row};

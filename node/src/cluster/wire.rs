@@ -3,11 +3,13 @@
 //! The same types that the model explores travel between nodes and lie on disk. A reader refuses versions that it does
 //! not know.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::encryption::{is_authenticated, is_encrypted};
-use trellis_spec::row::Row;
+use trellis_spec::row::{Base, Extended, Object, Row};
 
 use crate::storage::CORRUPT_VALUE;
 
@@ -24,6 +26,26 @@ pub const SINCE_ENTRIES: u32 = 5;
 pub const SINCE_ANNOTATIONS: u32 = 6;
 /// The format in which objects, uploads and annotations may be encrypted with AES-GCM.
 pub const SINCE_AUTHENTICATED_ENCRYPTION: u32 = 7;
+/// The format in which buckets may have versioning.
+pub const SINCE_VERSIONING: u32 = 8;
+
+/// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of an
+/// encrypted object, and so cannot serve its ciphertext.
+pub(crate) fn object_row(object: Object) -> Row {
+    match is_encrypted(&object.headers) {
+        true => extended_row(Base::Object(object)),
+        false => Row::Object(object),
+    }
+}
+
+/// An extended row without further data.
+pub(crate) fn extended_row(base: Base) -> Row {
+    Row::Extended(Extended {
+        base,
+        document: None,
+        fields: BTreeMap::new(),
+    })
+}
 
 /// The format of data folders that a row needs.
 pub(crate) fn format_for(row: &Row) -> Option<u32> {
@@ -31,6 +53,8 @@ pub(crate) fn format_for(row: &Row) -> Option<u32> {
     let headers = headers.or_else(|| row.upload().map(|upload| &upload.headers));
     let headers = headers.or_else(|| row.annotation().map(|annotation| &annotation.text.headers));
     match row {
+        Row::Version(_) | Row::AttemptLog(_) => Some(SINCE_VERSIONING),
+        Row::Gate(gate) if gate.is_versioned() => Some(SINCE_VERSIONING),
         Row::Annotation(_) | Row::Extended(_) if headers.is_some_and(is_authenticated) => {
             Some(SINCE_AUTHENTICATED_ENCRYPTION)
         }

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::events::{Event, ObjectMetadata, Told};
 use trellis_spec::events::Answer;
 use trellis_spec::stamp::Stamp;
@@ -42,6 +43,9 @@ pub(crate) struct Change {
     /// The metadata of the object, unless the change deletes it.
     #[serde(default)]
     pub(crate) metadata: Option<ObjectMetadata>,
+    /// The version that is changed. That of a new version is known only after the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<VersionId>,
 }
 
 /// A change that is about to be made, and who is to be told if it is.
@@ -58,6 +62,8 @@ pub(crate) struct Waiting {
     pub(crate) rule: String,
     #[serde(default)]
     pub(crate) metadata: Option<ObjectMetadata>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<VersionId>,
 }
 
 /// A queued event that has been read from the row store.
@@ -238,6 +244,7 @@ impl Queue {
                     event,
                     rule: told.rule,
                     metadata: expected.change.metadata.clone(),
+                    version: expected.change.version.clone(),
                 };
                 let key = waiting_key(&told.target, stamp, self.next_number());
                 batch.push((key.clone(), RowChange::Put(json(&waiting))));
@@ -380,7 +387,7 @@ impl Waiting {
     /// The body of the request to the webhook.
     pub(super) fn message(&self, region: &str) -> String {
         self.event
-            .message_with_metadata(&self.rule, region, self.metadata.as_ref())
+            .message_with_version(&self.rule, region, self.metadata.as_ref(), self.version.as_ref())
     }
 }
 
@@ -388,6 +395,14 @@ impl Noted {
     /// Nobody is to be told.
     pub(crate) fn nobody() -> Self {
         Noted(None)
+    }
+
+    /// Sets the ID of the version that the change has created.
+    pub(crate) fn for_version(mut self, version: VersionId) -> Self {
+        if let Some((_, _, expected)) = &mut self.0 {
+            expected.change.version = Some(version);
+        }
+        self
     }
 
     /// The change was made, and this is its place in the order of changes of its object.

@@ -75,6 +75,13 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         entries.get(key).map(|entry| entry.value.clone())
     }
 
+    /// Applies `read` to the last value, and returns the result with the value's age.
+    pub(super) fn peek<T>(&self, key: &K, read: impl FnOnce(&V) -> T) -> Option<(T, Duration)> {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = entries.get(key)?;
+        Some((read(&entry.value), self.clock.monotonic().saturating_sub(entry.since)))
+    }
+
     /// The time to begin a lookup at.
     pub(super) fn now(&self) -> Duration {
         self.clock.monotonic()

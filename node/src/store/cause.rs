@@ -1,6 +1,7 @@
 //! Why an object changes.
 
 use trellis_s3api::object::BesideChange;
+use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::events::Happened;
 use trellis_s3api::tags;
 
@@ -16,8 +17,12 @@ pub(super) enum ChangeCause {
     Copy,
     CompleteUpload,
     Delete,
-    /// A lifecycle rule.
+    /// A delete without a version ID in a versioned bucket.
+    CreateDeleteMarker,
+    /// A lifecycle rule that deletes an object or a version permanently.
     Expire,
+    PutRetention,
+    PutLegalHold,
     PutTags,
     DeleteTags,
     PutAcl,
@@ -38,6 +43,13 @@ impl ChangeCause {
         }
     }
 
+    pub(super) fn of_lock(change: LockChange) -> Self {
+        match change {
+            LockChange::Retention(..) => ChangeCause::PutRetention,
+            LockChange::LegalHold(_) => ChangeCause::PutLegalHold,
+        }
+    }
+
     /// The type of the event, if the change has one.
     pub(super) fn event_type(self) -> Option<Happened> {
         match self {
@@ -46,13 +58,15 @@ impl ChangeCause {
             ChangeCause::Copy => Some(Happened::Copied),
             ChangeCause::CompleteUpload => Some(Happened::Completed),
             ChangeCause::Delete => Some(Happened::Deleted),
+            ChangeCause::CreateDeleteMarker => Some(Happened::DeleteMarkerCreated),
+            ChangeCause::PutRetention => Some(Happened::RetentionChanged),
             ChangeCause::Expire => Some(Happened::Expired),
             ChangeCause::PutTags => Some(Happened::Tagged),
             ChangeCause::DeleteTags => Some(Happened::Untagged),
             ChangeCause::PutAcl => Some(Happened::Shared),
             ChangeCause::PutAnnotation => Some(Happened::Annotated),
             ChangeCause::DeleteAnnotation => Some(Happened::Unannotated),
-            ChangeCause::ChangeHeaders => None,
+            ChangeCause::ChangeHeaders | ChangeCause::PutLegalHold => None,
         }
     }
 }

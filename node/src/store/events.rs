@@ -10,15 +10,17 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::events::{Event, Happened, Notifications, ObjectMetadata, cause};
 use trellis_spec::register::{Content, Fetch, OpId};
-use trellis_spec::row::{BucketId, Row};
+use trellis_spec::row::{BucketId, Object, Row};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{RowId, VersionId};
 
 use super::buckets::Buckets;
 use super::cause::ChangeCause;
 use super::index::BucketIndex;
 use super::object::attributes;
 use super::support::CoordinatorExt;
-use crate::cluster::Coordinator;
+use super::versions::convert::client_id;
+use crate::cluster::{ClusterError, Coordinator, Found, Target};
 use crate::env::boxed;
 use crate::events::{Change, Expected, Noted, Queue};
 
@@ -44,6 +46,32 @@ impl Notifier {
         content: &Content<Row>,
         change: ChangeCause,
     ) -> Result<Noted, StoreError> {
+        let object = content.live().and_then(Row::object);
+        self.record_change(bucket, (key, None), op, object, change).await
+    }
+
+    /// The same for a change to an existing version. `object` is what the version holds afterwards.
+    pub(super) async fn record_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: VersionId,
+        op: OpId,
+        object: Option<Object>,
+        change: ChangeCause,
+    ) -> Result<Noted, StoreError> {
+        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change)
+            .await
+    }
+
+    pub(super) async fn record_change(
+        &self,
+        bucket: &BucketInfo,
+        (key, version): (&ObjectKey, Option<VersionId>),
+        op: OpId,
+        object: Option<&Object>,
+        change: ChangeCause,
+    ) -> Result<Noted, StoreError> {
         let events = self.queue.as_ref().filter(|events| !events.is_idle());
         let (Some(events), Some(happened)) = (events, change.event_type()) else {
             return Ok(Noted::nobody());
@@ -56,7 +84,6 @@ impl Notifier {
         if told.is_empty() {
             return Ok(Noted::nobody());
         }
-        let object = content.live().and_then(Row::object);
         let event = Event {
             happened,
             time_ms: self.coordinator.now_ms(),
@@ -73,6 +100,7 @@ impl Notifier {
             op: op.0,
             event,
             metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
+            version: version.map(client_id),
         };
         let noted = events.expect(change, told).await;
         noted.map_err(|error| StoreError::Unavailable(format!("failed to record the event notification: {error}")))
@@ -98,24 +126,41 @@ impl Notifier {
         }
     }
 
-    async fn settle_event(&self, events: &Queue, number: u64, expected: Expected) {
+    async fn settle_event(&self, events: &Queue, number: u64, mut expected: Expected) {
         let Change { bucket, op, event, .. } = &expected.change;
-        if matches!(event.happened, Happened::Annotated | Happened::Unannotated) {
+        if expected.change.version.is_some() || matches!(event.happened, Happened::Annotated | Happened::Unannotated) {
             // The object's row does not tell: once too often rather than never.
             let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
             return events.settle(number, expected, Some(began));
         }
-        let target = BucketIndex::from_id(BucketId(*bucket)).object_named(&event.key);
-        let Ok(found) = self.coordinator.read(&target, Fetch::Head).await else {
+        let Ok(found) = self
+            .read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key)
+            .await
+        else {
             return events.leave_unsettled(number, expected);
         };
         let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
         let made = match found.accepted {
-            Some(held) if held.op.0 == *op => Some(held.ballot),
+            Some(held) if held.op.0 == *op => {
+                let version = held.content.live().and_then(Row::version);
+                expected.change.version = version.map(|version| client_id(version.id));
+                Some(held.ballot)
+            }
             // It may have been made before this one, so it is told of: once too often rather than never.
             Some(held) if held.ballot > began => Some(began),
             Some(_) | None => None,
         };
         events.settle(number, expected, made);
+    }
+
+    /// Reads the row that records the last write to a key.
+    async fn read_current(&self, index: BucketIndex, key: &str) -> Result<Found, ClusterError> {
+        let object = self.coordinator.read(&index.object_named(key), Fetch::Head).await?;
+        if !object.gate.is_versioned() {
+            return Ok(object);
+        }
+        let current = Target::of(index.versioned_named(key).row(RowId::Current));
+        let current = self.coordinator.read(&current, Fetch::Head).await?;
+        Ok(if current.accepted.is_some() { current } else { object })
     }
 }

@@ -5,7 +5,9 @@
 
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::ObjectKey;
-use trellis_spec::row::{Address, BucketId, Placement, RowKey, UploadId, VersionId, successor};
+use trellis_spec::gate::GateState;
+use trellis_spec::peer::KeyRange;
+use trellis_spec::row::{Address, BucketId, Placement, RowKey, UploadId, VersionId, VersionedKey, successor};
 
 use super::ids::bucket_id;
 use crate::cluster::{Span, Target};
@@ -49,6 +51,35 @@ impl BucketIndex {
     /// The row of an object whose key was validated before it was stored as a string.
     pub(super) fn object_named(self, key: &str) -> Target {
         Target::of(Address::object(self.bucket, Self::SHARDS, key.as_bytes()))
+    }
+
+    /// The rows of a key in a versioned bucket.
+    pub(super) fn versioned(self, key: &ObjectKey) -> VersionedKey {
+        self.versioned_named(key.as_str())
+    }
+
+    /// The same for a key that was validated before it was stored as a string.
+    pub(super) fn versioned_named(self, key: &str) -> VersionedKey {
+        let (bucket, shard, key) = (self.bucket, SHARD, key.as_bytes().to_vec());
+        VersionedKey { bucket, shard, key }
+    }
+
+    /// About `limit` of the keys of a versioned bucket that start with `prefix` and are not below `from`.
+    pub(super) fn keys(self, gate: GateState, prefix: &str, from: RowKey, limit: usize) -> KeyRange {
+        let prefix = prefix.as_bytes().to_vec();
+        KeyRange {
+            bucket: self.bucket,
+            shard: SHARD,
+            gate,
+            from: from.max(prefix.clone()),
+            prefix,
+            limit: u32::try_from(limit).unwrap_or(u32::MAX),
+        }
+    }
+
+    /// The lowest row key of the versions other than null versions.
+    pub(super) fn versions(self) -> RowKey {
+        self.bucket.versions_from(b"")
     }
 
     /// The row of a multipart upload, which is in the same shard as its object.

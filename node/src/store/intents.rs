@@ -13,8 +13,8 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::block::Finding;
 use trellis_spec::key_deletion::{Admission, AdmissionStep, WriteEnd, may_reuse_intent};
-use trellis_spec::register::Content;
-use trellis_spec::row::{Address, Blob, Entry, Row};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
 
 use super::object::attributes::Headers;
 use super::secrets::EncryptionKeys;
@@ -53,6 +53,11 @@ impl Permit {
     /// A permit for a write that needs no intent.
     pub(super) fn without_intent(until_us: u64) -> Self {
         Permit { until_us, slot: None }
+    }
+
+    /// Whether the write uses an encryption key that can be deleted.
+    pub(super) fn has_intent(&self) -> bool {
+        self.slot.is_some()
     }
 
     /// Frees the slot if the write's `result` allows it.
@@ -166,11 +171,27 @@ impl EncryptionKeys {
             )));
         }
         coordinator.env.clock.sleep(ahead).await;
+        self.fence_row(&intent.row, intent.until_us).await?;
+        // The intent of a versioned write names its attempt log, to which nothing can be added any more.
+        if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
+            let found = coordinator
+                .read(&Target::of(intent.row.clone()), Fetch::Head)
+                .await
+                .map_err(read_failed)?;
+            let log = found.live().and_then(Row::attempt_log);
+            for attempt in log.map_or_else(Vec::new, |log| log.inquiries::<NodeRules>(&intent.row)) {
+                self.fence_row(&attempt.row, attempt.until).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fence_row(&self, row: &Address, until_us: u64) -> Result<(), StoreError> {
         // No row has this version, so the inquiry always settles the row.
-        let version = self.coordinator.fresh_version();
-        match coordinator.inquire(&intent.row, version, intent.until_us).await {
+        let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
+        match coordinator.inquire(row, version, until_us).await {
             Finding::Dead(_) => Ok(()),
-            Finding::Unreached if deleted_with_bucket(coordinator, &intent.row, version).await.is_some() => Ok(()),
+            Finding::Unreached if deleted_with_bucket(coordinator, row, version).await.is_some() => Ok(()),
             Finding::Alive(_) | Finding::Unreached => Err(StoreError::Unavailable(
                 "too few replicas responded for an object that was written with this key".to_owned(),
             )),

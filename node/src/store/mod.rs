@@ -13,7 +13,8 @@
 //! | `Envelopes` | Authenticating and encrypting the metadata of objects and parts. |
 //! | `Quotas` | Checking writes against quotas. |
 //! | `Notifier` | Recording event notifications. |
-//! | `Committer` | Every write to the row of an object. |
+//! | `Versions` | Reads and changes of the keys of versioned buckets. |
+//! | `Committer` | Every write of an object, a delete marker or a tombstone. |
 //! | `Objects`, `Uploads` | Objects and multipart uploads. |
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 
@@ -41,6 +42,7 @@ mod support;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod versions;
 mod webhooks;
 
 use std::sync::{Arc, Mutex};
@@ -66,6 +68,7 @@ use object::envelope::Envelopes;
 use secrets::EncryptionKeys;
 use uploads::Uploads;
 use uploads::idle::UploadExpiry;
+use versions::Versions;
 
 pub(crate) use buckets::exposure::PublicObjects;
 pub use buckets::rights::{RightChange, RightsError};
@@ -125,7 +128,9 @@ impl ClusterStore {
             etags: etags.clone(),
             queue,
         });
+        let versions = Arc::new(Versions::new(coordinator.clone(), buckets.clone()));
         let committer = Arc::new(Committer {
+            versions: versions.clone(),
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
             encryption_keys: encryption_keys.clone(),
@@ -133,6 +138,7 @@ impl ClusterStore {
             notifier: notifier.clone(),
         });
         let objects = Arc::new(Objects {
+            versions,
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
             encryption_keys: encryption_keys.clone(),

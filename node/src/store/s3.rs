@@ -8,11 +8,14 @@ use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential, Deleg
 use trellis_s3api::encryption::{BodyKey, ClusterKey, CustomerKey, KeyRing, Scheme};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::LockChange;
+use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::{Settings, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::multipart::{Completion, PartInfo};
 use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
 use trellis_s3api::store::{
     ByteStream, CompleteUpload, CopyObject, NewUpload, ObjectReader, ObjectStore, Origin, PartPage, PartTarget,
     PutObject,
@@ -20,8 +23,10 @@ use trellis_s3api::store::{
 
 use super::ClusterStore;
 use super::cause::ChangeCause;
+use super::object::locate::Addressed;
 use super::object::{OpenObject, Writer};
 use super::uploads::assembly::Request;
+use super::versions::convert::stored_id;
 
 impl ObjectStore for ClusterStore {
     type Reader = OpenObject;
@@ -81,7 +86,9 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         change: BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects.change_headers(bucket, key, &change).await
+        self.objects
+            .change_headers(Addressed::current(bucket, key), &change)
+            .await
     }
 
     async fn put_annotation(
@@ -92,7 +99,7 @@ impl ObjectStore for ClusterStore {
         put: PutAnnotation,
         text: Body,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects.annotate(bucket, key, put, text).await
+        self.objects.annotate(Addressed::current(bucket, key), put, text).await
     }
 
     async fn get_annotation(
@@ -101,7 +108,9 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
-        self.objects.open_annotation(bucket, key, name).await
+        self.objects
+            .open_annotation(Addressed::current(bucket, key), name)
+            .await
     }
 
     async fn list_annotations(
@@ -110,7 +119,9 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        self.objects.annotations_page(bucket, key, &scan).await
+        self.objects
+            .annotations_page(Addressed::current(bucket, key), &scan)
+            .await
     }
 
     async fn delete_annotation(
@@ -121,7 +132,9 @@ impl ObjectStore for ClusterStore {
         name: &AnnotationName,
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
-        self.objects.remove_annotation(bucket, key, name, &condition).await
+        self.objects
+            .remove_annotation(Addressed::current(bucket, key), name, &condition)
+            .await
     }
 
     async fn put_object(
@@ -153,11 +166,11 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
-        self.objects.open(bucket, key).await
+        self.objects.open(Addressed::current(bucket, key)).await
     }
 
     async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        self.objects.head(bucket, key).await
+        self.objects.head(Addressed::current(bucket, key)).await
     }
 
     async fn head_object_with_key(
@@ -166,7 +179,9 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         customer_key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects.head_with_key(bucket, key, customer_key).await
+        self.objects
+            .head_with_key(Addressed::current(bucket, key), customer_key)
+            .await
     }
 
     async fn delete_object(
@@ -176,7 +191,124 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
-        self.objects.delete(origin, bucket, key, &condition).await
+        let request = DeleteObject {
+            condition,
+            ..DeleteObject::default()
+        };
+        self.objects.delete(origin, bucket, key, request).await.map(drop)
+    }
+
+    async fn delete(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        delete: DeleteObject,
+    ) -> Result<Deletion, StoreError> {
+        self.objects.delete(origin, bucket, key, delete).await
+    }
+
+    async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<OpenObject, StoreError> {
+        self.objects.open(Addressed::version(bucket, object)?).await
+    }
+
+    async fn head_version(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        key: Option<&CustomerKey>,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.objects
+            .head_with_key(Addressed::version(bucket, object)?, key)
+            .await
+    }
+
+    async fn change_version_beside(
+        &self,
+        _: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        change: BesideChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.objects
+            .change_headers(Addressed::version(bucket, object)?, &change)
+            .await
+    }
+
+    async fn change_lock(
+        &self,
+        _: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: Option<&VersionId>,
+        change: LockChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        let id = version.map(stored_id).transpose()?;
+        self.objects.change_lock(Addressed { bucket, key, id }, change).await
+    }
+
+    async fn restore_version(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        condition: WriteCondition,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.objects
+            .restore(origin, Addressed::version(bucket, object)?, &condition)
+            .await
+    }
+
+    async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {
+        self.objects.scan_versions(bucket, &scan).await
+    }
+
+    async fn put_version_annotation(
+        &self,
+        _: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        put: PutAnnotation,
+        text: Body,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.objects
+            .annotate(Addressed::version(bucket, object)?, put, text)
+            .await
+    }
+
+    async fn get_version_annotation(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        name: &AnnotationName,
+    ) -> Result<OpenObject, StoreError> {
+        self.objects
+            .open_annotation(Addressed::version(bucket, object)?, name)
+            .await
+    }
+
+    async fn list_version_annotations(
+        &self,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        scan: AnnotationScan,
+    ) -> Result<AnnotationPage, StoreError> {
+        self.objects
+            .annotations_page(Addressed::version(bucket, object)?, &scan)
+            .await
+    }
+
+    async fn delete_version_annotation(
+        &self,
+        _: &Origin,
+        bucket: &BucketInfo,
+        object: ObjectVersion<'_>,
+        name: &AnnotationName,
+        condition: WriteCondition,
+    ) -> Result<(), StoreError> {
+        self.objects
+            .remove_annotation(Addressed::version(bucket, object)?, name, &condition)
+            .await
     }
 
     async fn copy_object(

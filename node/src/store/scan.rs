@@ -7,11 +7,13 @@ use trellis_s3api::access::owner_of;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
 use trellis_spec::listing::{Counted, Page};
 use trellis_spec::register::{Content, Value};
-use trellis_spec::row::{Row, RowKey, Summary, Upload};
+use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 
 use super::buckets::Buckets;
 use super::ids::{upload_id, upload_text};
@@ -19,13 +21,48 @@ use super::index::BucketIndex;
 use super::object::{Objects, attributes};
 use super::read_failed;
 use super::uploads::{Uploads, is_unfinished};
+use super::versions::convert::stored_id;
 use crate::cluster::{Coordinator, Listable, Span, checksum_of};
 use crate::env::boxed;
+use crate::env::seeded::NodeRules;
+
+/// Where much was deleted, a page costs as much as many rows.
+pub(super) const SCAN_LEAST_ROWS: usize = 128;
 
 impl Objects {
     /// Objects in key order.
     #[boxed]
     pub(super) async fn scan_objects(&self, bucket: &BucketInfo, scan: &Scan) -> Result<ObjectPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none()
+            && let Some(page) = self.scan_unversioned(bucket, scan).await?
+        {
+            return Ok(page);
+        }
+        self.versions.scan_current(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Versions and delete markers in key order, newest first within a key.
+    #[boxed]
+    pub(super) async fn scan_versions(
+        &self,
+        bucket: &BucketInfo,
+        scan: &VersionScan,
+    ) -> Result<VersionPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none() {
+            let from = match &scan.from {
+                VersionBound::Key(bound) => bound.clone(),
+                VersionBound::After(key, id) => stored_id(id).map(|_| Bound::Excluded(key.clone()))?,
+            };
+            let (prefix, limit) = (scan.prefix.clone(), scan.limit);
+            if let Some(page) = self.scan_unversioned(bucket, &Scan { prefix, from, limit }).await? {
+                return Ok(null_versions(page));
+            }
+        }
+        self.versions.scan_versions(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Returns `None` if the bucket turns out to have versioning.
+    async fn scan_unversioned(&self, bucket: &BucketInfo, scan: &Scan) -> Result<Option<ObjectPage>, StoreError> {
         let index = BucketIndex::of(bucket);
         let prefix = index.objects_from(scan.prefix.as_bytes());
         let from = match &scan.from {
@@ -34,18 +71,21 @@ impl Objects {
             Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
         };
         let found = range::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
+        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            return Ok(None);
+        }
         let key = |mut row: RowKey| {
             let key = row.len() - index.object_key(&row)?.len();
             row.drain(..key);
             String::from_utf8(row).ok()
         };
         let entries = found.rows.into_iter();
-        Ok(ObjectPage {
+        Ok(Some(ObjectPage {
             entries: entries
                 .filter_map(|(row, summary)| listed_object(key(row)?, summary, &self.envelopes.etags))
                 .collect(),
             resume: found.resume.and_then(key),
-        })
+        }))
     }
 }
 
@@ -119,11 +159,9 @@ async fn scan_on<V: Listable>(
     prefix: &RowKey,
     limit: usize,
 ) -> Result<Live<V>, StoreError> {
-    /// Where much was deleted, a page costs as much as many rows.
-    const SCAN_LEAST_ROWS: usize = 128;
     let most = coordinator.limits.scan_max_rows;
     let mut rows = limit.max(SCAN_LEAST_ROWS).min(most);
-    let mut skips = true;
+    let (mut skips, mut gate) = (true, Gate::Open);
     loop {
         let span = Span {
             from,
@@ -132,9 +170,10 @@ async fn scan_on<V: Listable>(
         let listed = coordinator.list_as::<V>(&span, Counted::All).await;
         let listed = listed.map_err(read_failed)?;
         buckets.check_gate(bucket, listed.gate).await?;
+        gate = gate.combined(listed.gate);
         match listed.page.bound.clone() {
             Some(bound) if listed.page.live().next().is_none() => from = bound,
-            Some(_) | None => return Ok(Live::first(listed.page, limit)),
+            Some(_) | None => return Ok(Live::first(listed.page, limit, gate)),
         }
         if skips && listed.page.rows.len() >= SCAN_LEAST_ROWS {
             let rest = Span {
@@ -146,6 +185,7 @@ async fn scan_on<V: Listable>(
                     return Ok(Live {
                         rows: Vec::new(),
                         resume: None,
+                        gate,
                     });
                 }
                 Some(behind) => from = behind,
@@ -160,10 +200,12 @@ async fn scan_on<V: Listable>(
 struct Live<V> {
     rows: Vec<(RowKey, V)>,
     resume: Option<RowKey>,
+    /// The gate, as the replicas reported it.
+    gate: Gate,
 }
 
 impl<V: Value> Live<V> {
-    fn first(page: Page<RowKey, V>, limit: usize) -> Self {
+    fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
         let last_seen = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
         let live = page.rows.into_iter().filter_map(|(key, held)| match held.content {
             Content::Value(value) => Some((key, value)),
@@ -173,7 +215,7 @@ impl<V: Value> Live<V> {
         let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
         let last_taken = rows.last().map(|(key, _)| key.clone());
         let resume = live.next().map_or(last_seen, |_| last_taken);
-        Live { rows, resume }
+        Live { rows, resume, gate }
     }
 }
 
@@ -190,12 +232,27 @@ fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
     }
 }
 
-fn just_after(mut key: RowKey) -> RowKey {
+/// The objects of a bucket without versioning, as versions.
+fn null_versions(page: ObjectPage) -> VersionPage {
+    let version = |object: ListedObject| ListedVersion {
+        key: object.key.clone(),
+        version: VersionId::null(),
+        is_latest: true,
+        modified: object.modified,
+        object: Some(object),
+    };
+    VersionPage {
+        entries: page.entries.into_iter().map(version).collect(),
+        resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
+    }
+}
+
+pub(super) fn just_after(mut key: RowKey) -> RowKey {
     key.push(0);
     key
 }
 
-fn listed_object(key: String, summary: Summary, etags: &EtagKey) -> Option<ListedObject> {
+pub(super) fn listed_object(key: String, summary: Summary, etags: &EtagKey) -> Option<ListedObject> {
     Some(ListedObject {
         key: ObjectKey::parse(key).ok()?,
         size: summary.size,

@@ -34,10 +34,13 @@ pub trait Names: Value {
 
 impl Names for Row {
     fn names(&self, version: VersionId) -> bool {
-        let object = self.object().map(|object| object.version);
+        if let Some(object) = self.object() {
+            return object.version == version || object.body_owner() == version;
+        }
+        let log = self.attempt_log().map(|log| log.object);
         let part = self.part().map(|part| part.version);
         let annotation = self.annotation().map(|annotation| annotation.text.version);
-        object.or(part).or(annotation) == Some(version)
+        log.or(part).or(annotation) == Some(version)
     }
 }
 

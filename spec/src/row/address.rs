@@ -11,7 +11,9 @@
 //! | `e` | entry | system | kind, end, name |
 //! | `g` | gate | index shard | bucket id |
 //! | `o` | object, its null version | index shard | bucket id, key |
-//! | `v` | (reserved for one row per version) | index shard | bucket id, key, end, version |
+//! | `c` | current version of a versioned key | index shard | bucket id, key |
+//! | `v` | version | index shard | bucket id, key, end, inverted stamp |
+//! | `l` | attempt log | index shard | bucket id, key, end, version id |
 //! | `u` | upload | index shard | bucket id, key, end, upload id |
 //! | `a` | annotation | index shard | bucket id, shard, version id of its object, name |
 //! | `p` | part | upload | upload id, number, operation |
@@ -233,7 +235,7 @@ fn uploads_prefix(bucket: BucketId) -> RowKey {
 }
 
 /// `key` in a form that keeps the order and can be followed by more: 0x00 becomes 0x00 0xff, the end is 0x00 0x00.
-fn ended(key: &ObjectKey) -> RowKey {
+pub(super) fn ended(key: &ObjectKey) -> RowKey {
     let mut ended = Vec::with_capacity(key.len() + 2);
     for byte in key {
         ended.push(*byte);
@@ -246,7 +248,7 @@ fn ended(key: &ObjectKey) -> RowKey {
 }
 
 /// The object key and upload id of an upload row's key.
-fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
+pub(super) fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
     let mut key = Vec::new();
     let mut at = 0;
     loop {
@@ -307,29 +309,29 @@ impl BucketId {
     }
 }
 
-/// The gate that a row with this key must pass: objects and uploads have one.
+/// The gate that a row with this key must pass: objects, versions and uploads have one.
 pub fn gate_of(key: &[u8]) -> Option<RowKey> {
-    // Annotations are nothing without their object.
-    let bucket = bucket_of(key).filter(|_| !key.starts_with(b"a"))?;
+    // Annotations and attempt logs do not make a bucket non-empty.
+    let bucket = bucket_of(key).filter(|_| !matches!(key.first(), Some(b'a' | b'l')))?;
     Some(Address::gate(bucket, 0).key)
 }
 
-/// The bucket that a row with this key is in, if it is an object's, an annotation's or an upload's.
+/// The bucket that a row with this key is in, if the row is part of a bucket's index and not its gate.
 pub fn bucket_of(key: &[u8]) -> Option<BucketId> {
     match key.split_first()? {
-        (b'o' | b'u' | b'a', rest) => Some(BucketId(rest.get(..16)?.try_into().ok()?)),
+        (b'o' | b'u' | b'a' | b'c' | b'v' | b'l', rest) => Some(BucketId(rest.get(..16)?.try_into().ok()?)),
         _ => None,
     }
 }
 
-/// Is the row with this key one whose tombstone may be forgotten? Objects, annotations, parts and pages are. Uploads, by which parts are
+/// Is the row with this key one whose tombstone may be forgotten? Objects, versions, annotations, parts and pages are. Uploads, by which parts are
 /// judged, gates, whose stamps say more than their order, and the few rows of buckets, names and keys stay.
 pub fn is_forgettable(key: &[u8]) -> bool {
     FORGETTABLE.iter().any(|table| key.starts_with(table))
 }
 
 /// How the keys of such rows begin.
-pub const FORGETTABLE: [&[u8]; 4] = [b"o", b"p", b"m", b"a"];
+pub const FORGETTABLE: [&[u8]; 7] = [b"o", b"p", b"m", b"a", b"l", b"v", b"c"];
 
 /// The smallest key above every key that starts with `prefix`; nothing if there is none.
 pub fn successor(prefix: &[u8]) -> Option<RowKey> {
@@ -349,7 +351,7 @@ fn shard_of(shards: u16, key: &ObjectKey) -> u16 {
     u16::from_be_bytes([hash[0], hash[1]]) % shards
 }
 
-fn join(parts: &[&[u8]]) -> RowKey {
+pub(super) fn join(parts: &[&[u8]]) -> RowKey {
     parts.concat()
 }
 

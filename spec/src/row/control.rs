@@ -99,4 +99,10 @@ pub enum Gate {
     Open,
     /// No: the bucket is being deleted, or is.
     Closed,
+    /// Yes, as versions. Versions before format 8 cannot read this state or the following ones.
+    Enabled,
+    /// Yes, as null versions: versioning is suspended.
+    Suspended,
+    /// No, and the bucket has had versioning.
+    ClosedVersioned,
 }

@@ -1,6 +1,6 @@
 //! The rows of the object store, which are the values of the registers.
 //!
-//! There are rows for objects, annotations, uploads, parts, buckets, bucket names, access keys and gates. Each row is a
+//! There are rows for objects, versions, annotations, uploads, parts, buckets, bucket names, access keys and gates. Each row is a
 //! separate register, and no update is proportional to the size of an object. A row's [`Address`] determines its
 //! location.
 
@@ -13,10 +13,13 @@ mod object;
 mod summary;
 mod swap;
 mod upload;
+mod versioned;
 
 use serde::{Deserialize, Serialize};
 
 use crate::register::Value;
+use crate::version::attempts::AttemptLog;
+use crate::version::{self, Version};
 
 pub use address::{
     Address, BucketId, FORGETTABLE, ObjectKey, Placement, RowKey, UploadId, bucket_of, gate_of, is_forgettable,
@@ -32,6 +35,7 @@ pub use object::{
 pub use summary::Summary;
 pub use swap::{Condition, Guard, Match, Swap};
 pub use upload::{Completion, Part, Upload, UploadState};
+pub use versioned::{ObjectChange, VersionedKey};
 
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -60,6 +64,10 @@ pub enum Row {
     Entry(Entry),
     /// A text beside an object. Programs before format 6 cannot read it.
     Annotation(Annotation),
+    /// A version of a key, or its copy in the current row. Versions before format 8 cannot read it.
+    Version(Version<Object>),
+    /// The owner of a versioned object's blocks. Versions before format 8 cannot read it.
+    AttemptLog(AttemptLog),
 }
 
 impl Row {
@@ -68,6 +76,10 @@ impl Row {
         let (Row::Object(object)
         | Row::Extended(Extended {
             base: Base::Object(object),
+            ..
+        })
+        | Row::Version(Version {
+            body: version::Body::Object(object),
             ..
         })) = self
         else {
@@ -82,11 +94,27 @@ impl Row {
         | Row::Extended(Extended {
             base: Base::Object(object),
             ..
+        })
+        | Row::Version(Version {
+            body: version::Body::Object(object),
+            ..
         })) = self
         else {
             return None;
         };
         Some(object)
+    }
+
+    /// The version, if the row was written with versioning. An object from before versioning is not stored as one.
+    pub fn version(&self) -> Option<&Version<Object>> {
+        let Row::Version(version) = self else { return None };
+        Some(version)
+    }
+
+    /// The attempt log, if the row is one.
+    pub fn attempt_log(&self) -> Option<&AttemptLog> {
+        let Row::AttemptLog(log) = self else { return None };
+        Some(log)
     }
 
     /// The upload, if the row is one.
@@ -188,6 +216,10 @@ impl Row {
             Row::Object(object) => &mut object.body,
             Row::Part(part) => &mut part.body,
             Row::Annotation(annotation) => &mut annotation.text.body,
+            Row::Version(version) => match &mut version.body {
+                version::Body::Object(object) => &mut object.body,
+                version::Body::DeleteMarker => return None,
+            },
             Row::Extended(extended) => match &mut extended.base {
                 Base::Object(object) => &mut object.body,
                 Base::Part(part) => &mut part.body,
@@ -195,7 +227,7 @@ impl Row {
                     return Some(&mut extended.document.as_mut()?.text);
                 }
             },
-            Row::Upload(_) | Row::Manifest(_) | Row::Page(_) | Row::Gate(_) => return None,
+            Row::Upload(_) | Row::Manifest(_) | Row::Page(_) | Row::Gate(_) | Row::AttemptLog(_) => return None,
             Row::Bucket(_) | Row::Name(_) | Row::AccessKey(_) | Row::Entry(_) => return None,
         };
         match body {
@@ -242,6 +274,7 @@ impl Row {
             (Row::Part(one), Row::Part(other)) => one.has_same_head(other),
             (Row::Extended(one), Row::Extended(other)) => one.has_same_head(other),
             (Row::Annotation(one), Row::Annotation(other)) => one.has_same_head(other),
+            (Row::Version(one), Row::Version(other)) => one.head() == other.head(),
             (one, other) => one == other,
         }
     }

@@ -93,6 +93,17 @@ pub struct Inline {
 }
 
 impl Object {
+    /// The header that identifies the [owner of the body](Self::body_owner), in hexadecimal.
+    pub const BODY_OWNER: &str = "x-trellis-body-owner";
+
+    /// The write that stored the object's blocks, pages and parts. It differs from [`version`](Self::version) for a restored
+    /// version, which shares the body of its source.
+    pub fn body_owner(&self) -> VersionId {
+        let owner = self.headers.get(Self::BODY_OWNER);
+        let owner = owner.and_then(|text| u128::from_str_radix(text, 16).ok());
+        owner.map_or(self.version, |owner| VersionId(owner.to_be_bytes()))
+    }
+
     /// Are they the same, whether their inline bodies are here or not?
     pub(super) fn has_same_head(&self, other: &Object) -> bool {
         let Object {

@@ -7,6 +7,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,27 @@ pub struct Upload {
     /// Microseconds: the object row was never proposed for this upload under a later stamp, by any node and with any
     /// outcome. Never falls.
     pub until: u64,
+}
+
+impl Upload {
+    /// The header that marks an upload for which a completion was claimed while the bucket had versioning.
+    pub const VERSIONED: &str = "x-trellis-versioned";
+
+    /// Whether completions write versions, and record their attempts in the [attempt log](crate::version::attempts).
+    pub fn is_versioned(&self) -> bool {
+        self.headers.contains_key(Self::VERSIONED)
+    }
+
+    /// The rows that can keep the object of the upload at `address` alive. Its parts are needed unless it is dead in all of them.
+    pub fn owners(&self, address: &Address) -> Vec<Address> {
+        let Some((object, upload)) = address.uploaded_object() else {
+            return Vec::new();
+        };
+        let key = object.versioned_key().filter(|_| self.is_versioned());
+        let log = key.map(|key| key.attempt_log(VersionId(upload.0)));
+        // An earlier completion may have written the object's row before versioning was enabled.
+        log.into_iter().chain([object]).collect()
+    }
 }
 
 /// How far an upload is.

@@ -106,11 +106,13 @@
 //!   must not issue `PutNull` in a bucket with Object Lock, because it replaces the null version regardless of its lock. For
 //!   the same reason, a legacy version may be locked only when no unversioned write can still take effect.
 
+pub mod attempts;
 mod change;
 mod command;
 pub mod lock;
 mod message;
 mod operation;
+pub mod page;
 pub mod reconcile;
 mod replica;
 mod row;

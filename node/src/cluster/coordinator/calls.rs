@@ -112,6 +112,7 @@ impl Calls {
                     | Answer::References { .. }
                     | Answer::Reported(_)
                     | Answer::Forgotten(_) => return answered,
+                    Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => return answered,
                     Answer::Full | Answer::Failed => return answered,
                 }
             }

@@ -64,12 +64,15 @@ impl Coordinator {
         if let Some(error) = failure {
             return Err(error);
         }
+        // A versioned gate rejects the promises for an object's row.
+        let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
         match ended.outcome {
             ConditionalOutcome::Written(accepted) => Ok(Swapped::Written(accepted)),
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
             ConditionalOutcome::Unknown if ended.full => Err(ClusterError::Full.into()),
             ConditionalOutcome::Unknown => Err(ClusterError::Unknown.into()),
+            ConditionalOutcome::Unreached if is_object && ended.gate.is_versioned() => Err(ClusterError::Gated.into()),
             ConditionalOutcome::Unreached if ended.full => Err(ClusterError::Full.into()),
             ConditionalOutcome::Unreached => Err(ClusterError::Unreached.into()),
         }

@@ -140,7 +140,7 @@ impl Coordinator {
                     None => continue,
                 }
             };
-            gate = gate.max(page.gate.gate);
+            gate = gate.combined(page.gate.gate);
             match listing.on((node, page)) {
                 ListingStep::Wait => {}
                 ListingStep::Done(page) => return Scan::Listed(Listed { page, gate }),

@@ -6,6 +6,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::Answer;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Reply;
+use trellis_spec::version::Response;
 
 use super::calls::Calls;
 use super::place::Place;
@@ -56,11 +57,12 @@ impl Drop for Owed {
 /// the promise changes nothing: what that leaves behind is found when copies are compared next.
 pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
     match answer {
-        Answer::Row { reply, .. } => match reply {
-            Reply::Accept | Reply::Nack { .. } => Ok(()),
-            Reply::TooFarAhead => Err(Miss::Clock),
-            Reply::Gated | Reply::Row { .. } | Reply::Promise { .. } => Err(Miss::Unreached),
+        Answer::Row { reply, .. } => took_value(reply),
+        Answer::Key { response, .. } => match response {
+            Response::Current { reply, .. } | Response::Version { reply, .. } => took_value(reply),
+            Response::Scan(_) => Err(Miss::Unreached),
         },
+        Answer::Current(_) | Answer::Versions { .. } => Err(Miss::Unreached),
         Answer::Stored => Ok(()),
         Answer::Full => Err(Miss::Full),
         Answer::Failed => Err(Miss::Failed),
@@ -73,5 +75,13 @@ pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
         | Answer::Pulled(_) => Err(Miss::Unreached),
         Answer::References { .. } | Answer::Digest { .. } | Answer::Leaves(_) => Err(Miss::Unreached),
         Answer::Reported(_) | Answer::Forgotten(_) => Err(Miss::Unreached),
+    }
+}
+
+fn took_value<V>(reply: &Reply<V>) -> Result<(), Miss> {
+    match reply {
+        Reply::Accept | Reply::Nack { .. } => Ok(()),
+        Reply::TooFarAhead => Err(Miss::Clock),
+        Reply::Gated | Reply::Row { .. } | Reply::Promise { .. } => Err(Miss::Unreached),
     }
 }

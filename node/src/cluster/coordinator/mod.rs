@@ -3,6 +3,7 @@
 //! What an attempt asks for is sent to all replicas at once; what they answer is told to the attempt; it says when it
 //! is done. The driver adds what attempts cannot know: deadlines, pauses, fresh stamps, which replica is near.
 
+pub(super) mod attempt_log;
 pub(super) mod blocks;
 pub(super) mod calls;
 mod compat;
@@ -18,6 +19,8 @@ pub(super) mod retry;
 pub(super) mod throttle;
 pub(super) mod trouble;
 pub(super) mod usage;
+mod version_listing;
+pub(super) mod versions;
 pub(crate) mod watched;
 
 use std::ops::ControlFlow;
@@ -51,7 +54,7 @@ use place::{Place, Subject};
 pub(crate) use retry::Contention;
 use retry::Tries;
 use throttle::Throttle;
-use trouble::Trouble;
+use trouble::{Trouble, proposes};
 
 /// The result of an attempt, and what its driver noticed on the way.
 pub(crate) struct Ended<O> {
@@ -176,7 +179,7 @@ impl Coordinator {
             match step {
                 Step::Done(outcome) => break outcome,
                 Step::Ask(ask) => {
-                    trouble.next_round(&ask);
+                    trouble.next_round(ask.round, proposes(&ask.request));
                     patience = self.patience(&place);
                     self.send(row, &place, &ask, attempt, &mut calls);
                 }
@@ -210,10 +213,13 @@ impl Coordinator {
                         step = attempt.on(Input::View(place.sets.clone()));
                         continue;
                     }
-                    match trouble.note(round, node, answer) {
-                        Some(reply) => attempt.on(Input::Reply(round, node, self.observed(reply))),
-                        None if trouble.is_over(&place.sets) => attempt.on(Input::Deadline),
-                        None => Step::Wait,
+                    if trouble.note(round, node, &answer) && let Answer::Row { reply, .. } = answer {
+                        self.observe(&reply);
+                        attempt.on(Input::Reply(round, node, reply))
+                    } else if trouble.is_over(&place.sets) {
+                        attempt.on(Input::Deadline)
+                    } else {
+                        Step::Wait
                     }
                 } else {
                     early.push(heard);
@@ -228,13 +234,24 @@ impl Coordinator {
                 () = &mut deadline, if is_ready => attempt.on(Input::Deadline),
             };
         };
+        self.end(outcome, trouble, &place, calls)
+    }
+
+    /// Ends an attempt. The replicas that have not yet responded to its last proposal get some more time.
+    fn end<O>(
+        &self,
+        outcome: O,
+        trouble: Trouble,
+        place: &Place,
+        calls: FuturesUnordered<Boxed<'static, Heard>>,
+    ) -> Ended<O> {
         let (gate, full) = (trouble.gate, trouble.is_full(&place.sets));
         if !trouble.has_proposed() {
             // Who has not answered yet was only asked, and misses nothing.
             return Ended { outcome, gate, full };
         }
         let mut owed = trouble.taken(&place.sets).map(|(round, said)| {
-            let mut owed = Owed::new(&self.calls, &place);
+            let mut owed = Owed::new(&self.calls, place);
             said.into_iter().for_each(|(node, took)| owed.hear(node, took));
             (round, owed)
         });
@@ -265,12 +282,7 @@ impl Coordinator {
         attempt: &mut Watched<'_, A, AttemptRun>,
         calls: &mut FuturesUnordered<Boxed<'static, Heard>>,
     ) {
-        let nodes = match ask.audience {
-            Audience::All => self.nearest_first(place.sets.members()),
-            Audience::One(node) => vec![node],
-        };
-        // Whole bodies are asked of the nearest replicas only; one suffices when it is this node.
-        let whole = if nodes.first() == Some(&self.me()) { 1 } else { 2 };
+        let (nodes, whole) = self.recipients(place, ask.audience);
         for (rank, node) in nodes.into_iter().enumerate() {
             let request = match &ask.request {
                 Request::Read(Fetch::Full) if rank >= whole => Request::Read(Fetch::Head),
@@ -287,6 +299,17 @@ impl Coordinator {
             let round = ask.round;
             calls.push(Box::pin(async move { (round, node, answered.await.0) }));
         }
+    }
+
+    /// The recipients of a request, nearest first, and how many of them a read asks for the inline body. One suffices if it is
+    /// this node.
+    fn recipients(&self, place: &Place, audience: Audience) -> (Vec<NodeId>, usize) {
+        let nodes = match audience {
+            Audience::All => self.nearest_first(place.sets.members()),
+            Audience::One(node) => vec![node],
+        };
+        let with_body = if nodes.first() == Some(&self.me()) { 1 } else { 2 };
+        (nodes, with_body)
     }
 
     /// Calls one node until it answers. The caller drops the future when it has waited long enough.
@@ -346,8 +369,9 @@ impl Coordinator {
         self.throttle.rest(steps).await;
     }
 
-    pub(super) fn observed(&self, reply: Reply<Row>) -> Reply<Row> {
-        let seen = match &reply {
+    /// Advances this node's stamps past the one in a reply.
+    pub(super) fn observe<V>(&self, reply: &Reply<V>) {
+        let seen = match reply {
             Reply::Nack { seen } => Some(*seen),
             Reply::Row {
                 accepted: Some(held), ..
@@ -364,7 +388,6 @@ impl Coordinator {
         if let Some(seen) = seen.filter(|seen| seen.time <= latest_us) {
             self.issuer().observe(seen);
         }
-        reply
     }
 
     /// Ends when replicas had time for two round trips to the farthest of them, or for what the limits say.

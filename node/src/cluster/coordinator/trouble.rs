@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use trellis_spec::gate::Gate;
 use trellis_spec::peer::Answer;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use trellis_spec::register::{Ask, Reply, Request};
-use trellis_spec::row::Row;
+use trellis_spec::register::{Reply, Request};
+use trellis_spec::version::Response;
 
 use super::misses::took;
 use crate::cluster::inventory::misses::Miss;
@@ -27,43 +27,48 @@ pub(crate) struct Trouble {
     /// The last round that brought a value, and what those said who answered.
     proposal: Option<(u32, Said)>,
     pub(crate) gate: Gate,
+    /// Whether a gate rejected a request that carried no value. Attempts ignore such a reply.
+    pub(super) is_gated: bool,
+}
+
+/// Whether a request carries a value.
+pub(super) fn proposes<V>(request: &Request<V>) -> bool {
+    match request {
+        Request::Read(_) | Request::Prepare { .. } => false,
+        Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => true,
+    }
 }
 
 impl Trouble {
-    pub(super) fn next_round(&mut self, ask: &Ask<Row>) {
-        self.round = ask.round;
-        match ask.request {
-            Request::Read(_) | Request::Prepare { .. } => {}
-            Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => {
-                self.proposals += 1;
-                self.proposal = Some((ask.round, BTreeMap::new()));
-            }
+    pub(super) fn next_round(&mut self, round: u32, is_proposal: bool) {
+        self.round = round;
+        if is_proposal {
+            self.proposals += 1;
+            self.proposal = Some((round, BTreeMap::new()));
         }
         self.refusing.clear();
         self.full.clear();
     }
 
-    pub(crate) fn note(&mut self, round: u32, node: NodeId, answer: Answer) -> Option<Reply<Row>> {
-        if let Some((_, said)) = self.proposal.as_mut().filter(|(proposed, _)| *proposed == round) {
-            said.insert(node, took(&answer));
-        }
-        match answer {
-            Answer::Row { reply, gate } => {
-                self.gate = self.gate.max(gate);
-                return Some(reply);
+    /// Records an answer, and returns whether it contains a reply for the attempt.
+    pub(crate) fn note(&mut self, round: u32, node: NodeId, answer: &Answer) -> bool {
+        let proposal = self.proposal.as_mut().filter(|(proposed, _)| *proposed == round);
+        let is_proposal = proposal.map(|(_, said)| said.insert(node, took(answer))).is_some();
+        if let Some((gate, is_gated)) = gate_in(answer) {
+            self.gate = self.gate.combined(gate);
+            if !is_gated || is_proposal {
+                return true;
             }
-            Answer::Full if round == self.round => _ = self.full.insert(node),
-            Answer::Full => {}
-            Answer::Refused(refusal) => tracing::warn!(?node, ?refusal, "a replica rejected a request"),
-            Answer::Failed | Answer::Scanned(_) | Answer::Summaries(_) | Answer::Deleted(_) | Answer::Stored => {}
-            Answer::NeedData | Answer::Block | Answer::NoBlock => {}
-            Answer::Pulled(_) | Answer::References { .. } | Answer::Digest { .. } | Answer::Leaves(_) => {}
-            Answer::Reported(_) | Answer::Forgotten(_) => {}
+            self.is_gated |= round == self.round;
+        } else if let Answer::Refused(refusal) = answer {
+            tracing::warn!(?node, ?refusal, "a replica rejected a request");
+        } else if *answer == Answer::Full && round == self.round {
+            self.full.insert(node);
         }
         if round == self.round {
             self.refusing.insert(node);
         }
-        None
+        false
     }
 
     /// Was any replica sent a value?
@@ -105,4 +110,19 @@ impl Trouble {
         };
         sets.verdict(vote) == Verdict::Impossible
     }
+}
+
+/// The gate in an answer that contains a reply, and whether the gate rejected the request.
+fn gate_in(answer: &Answer) -> Option<(Gate, bool)> {
+    if let Answer::Row { reply, gate } = answer {
+        return Some((*gate, matches!(reply, Reply::Gated)));
+    }
+    let Answer::Key { response, gate } = answer else {
+        return None;
+    };
+    let is_gated = match response {
+        Response::Current { reply, .. } | Response::Version { reply, .. } => matches!(reply, Reply::Gated),
+        Response::Scan(_) => false,
+    };
+    Some((*gate, is_gated))
 }

@@ -18,6 +18,7 @@ pub(super) mod summary;
 pub(super) mod sums;
 pub(super) mod tallies;
 pub(super) mod usage;
+pub(super) mod versions;
 pub(super) mod writer;
 
 pub use service::ReplicaService;
@@ -53,6 +54,7 @@ use crate::trace::Recorder;
 use cells::Cells;
 use fencing::{Refused, RequestContext};
 use floors::Inflows;
+use writer::{Mark, RowChange};
 
 /// An answer and the block that travels behind it.
 pub(crate) type Answered = (Answer, Bytes);
@@ -251,6 +253,9 @@ impl Replica {
         let (at, call) = (RequestContext::of(&envelope), envelope.call);
         let answered = match call {
             Call::Row { key, gate, request } => self.row(at, &key, gate.as_deref(), &request).await,
+            Call::Key { key, gate, request } => Box::pin(self.key(at, &key, gate, &request)).await,
+            Call::ListCurrent(range) => Box::pin(self.list_current(at, &range)).await,
+            Call::ListVersions { range, below } => Box::pin(self.list_versions(at, &range, below)).await,
             Call::Scan { from, to, limit, gate } => {
                 let gate = gate.as_deref();
                 Box::pin(self.scan::<Row>(at, &from, &to, limit, gate)).await
@@ -334,6 +339,16 @@ impl Replica {
         let epoch = PartitionEpoch::of(&admitted);
         let gate_key = gate;
         let gate = self.gate(epoch, gate_key)?;
+        let versioned = rows
+            .as_ref()
+            .and_then(|_| versions::versioned_row(key, gate.value.gate));
+        if let Some((rows, (key, row))) = rows.as_mut().zip(versioned.as_ref())
+            && let Some(served) = self.serve_versioned_row(rows, epoch, (key, *row), gate.value.gate, request)?
+        {
+            let (reply, position) = (served.value, served.written_at.max(gate.written_at));
+            let gate = gate.value.gate;
+            return Ok((Answer::Row { reply, gate }, position));
+        }
         let (cell, is_corrupt) = match self.cells.load(epoch, key, needed(request)) {
             Err(error) if error.is_corrupt() && !abstains::<Row, NodeRules>(request) => {
                 let ceiling = rows
@@ -367,7 +382,14 @@ impl Replica {
         if let Some(changed) = served.changed.filter(|_| !self.lacks(request)) {
             let room = room::asked(request, &stored.cell);
             let rows = rows.as_mut().expect("a read changes nothing");
-            let replaced = rows.replace(epoch, key, &stored.cell, changed, room)?;
+            let replaced = match &versioned {
+                None => rows.replace(epoch, key, &stored.cell, changed, room)?,
+                // Some row of the key is corrupt.
+                Some((versioned, _)) => {
+                    let change = RowChange::new(key, stored.cell, changed);
+                    rows.replace_all(epoch, vec![change], Some(Mark::disagreeing(versioned)), room)?
+                }
+            };
             if is_corrupt {
                 rows.replaced_corrupt(epoch, key)?;
                 self.repairs.doubt(&[epoch.partition]);

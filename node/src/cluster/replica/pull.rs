@@ -11,14 +11,15 @@ use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::{Partition, Pulled};
 use trellis_spec::peer::Answer;
 use trellis_spec::register::{Accepted, Copied, Fetch};
-use trellis_spec::row::{BlockName, Row, RowKey, VersionId};
+use trellis_spec::row::{BlockName, Row, RowKey, VersionId, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{PageOf, Record};
 
 use super::cells::Range;
 use super::fencing::{Refused, RequestContext};
 use super::scan::Page;
-use super::{Replica, room};
+use super::writer::{Mark, RowChange};
+use super::{Replica, room, versions};
 use crate::cluster::blocks::keeper::KeeperError;
 use crate::cluster::blocks::presence::LocalReference;
 use crate::cluster::common::keyspace::PartitionEpoch;
@@ -144,7 +145,18 @@ impl Replica {
             Copied::Promised(above) => Ok(RowCopied::Promised(above)),
             Copied::Taken(_) if !held.content.is_whole() => Ok(RowCopied::NeedsBody),
             Copied::Taken(changed) => {
-                let position = rows.replace(epoch, key, &cell, changed, room::needed(held, &cell))?;
+                let (room, gate) = (room::needed(held, &cell), self.gate(epoch, gate_of(key).as_deref())?);
+                let position = match versions::versioned_row(key, gate.value.gate) {
+                    None => rows.replace(epoch, key, &cell, changed, room)?,
+                    Some((versioned, row)) => {
+                        let disagrees = self.disagrees_with(epoch, (&versioned, row), &changed)?;
+                        let mark = Mark {
+                            key: &versioned,
+                            disagrees,
+                        };
+                        rows.replace_all(epoch, vec![RowChange::new(key, cell, changed)], Some(mark), room)?
+                    }
+                };
                 self.copied.fetch_max(position.0, Ordering::Relaxed);
                 if let Some(recorder) = self.recorder().filter(|recorder| recorder.wants(key)) {
                     recorder.record(&Record::Copied {

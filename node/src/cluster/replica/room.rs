@@ -3,6 +3,7 @@
 use trellis_spec::register::{Accepted, Cell, Request};
 use trellis_spec::row::Row;
 
+use super::writer::RowChange;
 use crate::storage::Room;
 
 /// On a disk that is nearly full, new objects, parts and manifests are refused. These may use the reserve: promises and
@@ -28,4 +29,12 @@ pub(crate) fn needed(new: &Accepted<Row>, before: &Cell<Row>) -> Room {
     } else {
         Room::Upkeep
     }
+}
+
+/// Whether a change creates the row of an object version. Copies in the current row and changes to existing versions may use the
+/// reserve, because reads and deletions depend on them.
+pub(super) fn adds_version(change: &RowChange) -> bool {
+    let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
+    let after = object(&change.after);
+    !change.key.starts_with(b"c") && after.is_some() && after != object(&change.before)
 }

@@ -11,8 +11,10 @@ use trellis_s3api::checksum::{Algorithm, ChecksumKind};
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::{Answer, Call};
 use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::row::{Placement, Row, RowKey, Summary, VersionId};
+use trellis_spec::row::{Object, Placement, Row, RowKey, Summary, VersionId};
+use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::Shape;
+use trellis_spec::version::{self, Body, State};
 
 use crate::cluster::wire::{DecodeError, decode, decode_in_place};
 
@@ -94,7 +96,14 @@ impl Listable for Summary {
 
     fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
         let Cell { promised, accepted } = decode_in_place::<Cell<StoredRow<'_>>>(stored)?;
-        let summarized = |held| replaced(held, StoredRow::summary).ok_or(DecodeError::NoObject);
+        let summarized = |mut held: Accepted<StoredRow<'_>>| {
+            if let Content::Value(StoredRow::Version(version)) = &held.content
+                && matches!(version.body, Body::DeleteMarker)
+            {
+                held.content = Content::Tombstone;
+            }
+            replaced(held, StoredRow::summary).ok_or(DecodeError::NoObject)
+        };
         Ok(Cell {
             promised,
             accepted: accepted.map(summarized).transpose()?,
@@ -102,12 +111,7 @@ impl Listable for Summary {
     }
 
     fn of(row: Row) -> Option<Self> {
-        let object = row.object()?;
-        let mut headers = Headers::default();
-        for (name, value) in &object.headers {
-            headers.note(name, value);
-        }
-        Some(headers.summary(object.modified_ms, object.size, &object.etag))
+        row.object().map(summarize)
     }
 
     fn call(span: &Span, knows_summaries: bool) -> Call {
@@ -135,6 +139,15 @@ impl Listable for Summary {
         let rows = rows.collect::<Option<_>>()?;
         Some(Scanned { rows, bound, gate })
     }
+}
+
+/// The fields of an object that listings return.
+pub(crate) fn summarize(object: &Object) -> Summary {
+    let mut headers = Headers::default();
+    for (name, value) in &object.headers {
+        headers.note(name, value);
+    }
+    headers.summary(object.modified_ms, object.size, &object.etag)
 }
 
 fn live(cell: &Cell<Summary>) -> Option<&Summary> {
@@ -180,6 +193,20 @@ enum StoredRow<'a> {
     Page,
     #[serde(borrow)]
     Extended(StoredBase<'a>),
+    Entry,
+    Annotation,
+    #[serde(borrow)]
+    Version(StoredVersion<'a>),
+}
+
+/// The same of a [`trellis_spec::version::Version`].
+#[derive(Deserialize)]
+struct StoredVersion<'a> {
+    _id: version::VersionId,
+    _stamp: Stamp,
+    _state: State,
+    #[serde(borrow)]
+    body: Body<StoredObject<'a>>,
 }
 
 /// The same of a [`trellis_spec::row::Base`].
@@ -210,7 +237,13 @@ struct Headers<'a> {
 
 impl StoredRow<'_> {
     fn summary(self) -> Option<Summary> {
-        let (StoredRow::Object(object) | StoredRow::Extended(StoredBase::Object(object))) = self else {
+        let (StoredRow::Object(object)
+        | StoredRow::Extended(StoredBase::Object(object))
+        | StoredRow::Version(StoredVersion {
+            body: Body::Object(object),
+            ..
+        })) = self
+        else {
             return None;
         };
         Some(object.headers.summary(object.modified_ms, object.size, object.etag))

@@ -52,7 +52,10 @@ impl Tally {
         };
         let is_unfinished = |state: &UploadState| matches!(state, UploadState::Open | UploadState::Completing(_));
         let (objects, bytes, uploads) = match (row.object(), row.annotation(), row.upload()) {
+            _ if row.version().is_some_and(|version| !version.is_live()) => return Tally::default(),
             (Some(object), ..) => (1, object.size, 0),
+            // A delete marker.
+            _ if row.version().is_some() => (1, 0, 0),
             (None, Some(annotation), _) => (0, annotation.text.size, 0),
             (None, None, Some(upload)) if is_unfinished(&upload.state) => (0, 0, 1),
             (None, None, _) => return Tally::default(),
@@ -91,7 +94,9 @@ pub(super) fn count(
     before: &Cell<Row>,
     after: &Cell<Row>,
 ) -> Option<(BucketId, Tally)> {
-    let (bucket, before, after) = (bucket_of(key)?, Tally::of(before), Tally::of(after));
+    // A current row is only a copy of a version.
+    let bucket = bucket_of(key).filter(|_| !key.starts_with(b"c"))?;
+    let (before, after) = (Tally::of(before), Tally::of(after));
     if before == after {
         return None;
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use trellis_spec::digest::comparison::Summed;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
-use trellis_spec::row::{Row, RowKey};
+use trellis_spec::row::{Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 
 use super::cells::{Cells, inline_is_apart, live_mut};
@@ -18,11 +18,12 @@ use super::corrupt::Ceilings;
 use super::deleted::Stretches;
 use super::sums::{Sum, Sums};
 use super::tallies::Counted;
+use super::versions::loaded::mark_of;
 use crate::cluster::common::kept::Read;
 use crate::cluster::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::cluster::wire::{encode, format_for};
 use crate::storage::{Batch, Change, Position, Room, Versioned};
-use crate::tags::table::{FLOORS, HEADS, INLINE_BODIES, TALLIES};
+use crate::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
 
 /// Rows that are summed up at a time. Requests of clients do not wait for more.
 pub(super) const READ_ROWS: usize = 100;
@@ -37,6 +38,35 @@ pub(crate) struct Trees {
     /// The tombstones that listings skipped.
     pub(super) deleted: BTreeMap<PartitionEpoch, Stretches>,
     pub(super) ceilings: Ceilings,
+}
+
+/// A row's key, and its state before and after a change.
+type Replaced<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
+
+/// A change to one row of a versioned key.
+pub(super) struct RowChange {
+    pub(super) key: RowKey,
+    pub(super) before: Cell<Row>,
+    pub(super) after: Cell<Row>,
+}
+
+impl RowChange {
+    pub(super) fn new(key: &[u8], before: Cell<Row>, after: Cell<Row>) -> Self {
+        let key = key.to_vec();
+        RowChange { key, before, after }
+    }
+}
+
+/// The new state of a versioned key's [mark](super::versions::loaded).
+pub(super) struct Mark<'a> {
+    pub(super) key: &'a VersionedKey,
+    pub(super) disagrees: bool,
+}
+
+impl<'a> Mark<'a> {
+    pub(super) fn disagreeing(key: &'a VersionedKey) -> Self {
+        Mark { key, disagrees: true }
+    }
 }
 
 /// See the module.
@@ -60,9 +90,48 @@ impl<'a> Writer<'a> {
         room: Room,
     ) -> Result<Position, CellsError> {
         let mut batch: Batch = Vec::with_capacity(2);
-        let body = live_mut(&mut after).and_then(Row::detach);
+        self.stage(epoch, key, before, &mut after, &mut batch)?;
+        self.commit(epoch, &[(key, before, &after)], batch, room)
+    }
+
+    /// Replaces several rows of a versioned key, and sets or removes its mark, in one batch.
+    pub(super) fn replace_all(
+        &mut self,
+        epoch: PartitionEpoch,
+        mut changes: Vec<RowChange>,
+        mark: Option<Mark<'_>>,
+        room: Room,
+    ) -> Result<Position, CellsError> {
+        let mut batch: Batch = Vec::with_capacity(6);
+        for RowChange { key, before, after } in &mut changes {
+            self.stage(epoch, key, before, after, &mut batch)?;
+        }
+        batch.extend(mark.map(|Mark { key, disagrees }| {
+            let change = if disagrees {
+                Change::Put(encode(&()))
+            } else {
+                Change::Remove
+            };
+            (physical(DISAGREEMENTS, epoch, &mark_of(key)), change)
+        }));
+        let rows = changes
+            .iter()
+            .map(|change| (&change.key[..], &change.before, &change.after));
+        self.commit(epoch, &rows.collect::<Vec<_>>(), batch, room)
+    }
+
+    /// Adds a row to a batch, and leaves its head in `after`.
+    fn stage(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        before: &Cell<Row>,
+        after: &mut Cell<Row>,
+        batch: &mut Batch,
+    ) -> Result<(), CellsError> {
+        let body = live_mut(after).and_then(Row::detach);
         let same_value = before.ballot() == after.ballot();
-        if let Some(format) = live_mut(&mut after).and_then(|row| format_for(row)) {
+        if let Some(format) = live_mut(after).and_then(|row| format_for(row)) {
             self.cells.rows.enter_format(format)?;
         }
         match body {
@@ -77,9 +146,29 @@ impl<'a> Writer<'a> {
             }
             Some(_) | None => {}
         }
-        batch.push((physical(HEADS, epoch, key), Change::Put(encode(&after))));
-        let ceiling = self.raise_ceiling(epoch.partition, &after, &mut batch)?;
-        self.tally(epoch, key, before, &after, &mut batch)?;
+        batch.push((physical(HEADS, epoch, key), Change::Put(encode(after))));
+        Ok(())
+    }
+
+    /// Applies the batch that stores these rows, together with what is derived from them.
+    fn commit(
+        &mut self,
+        epoch: PartitionEpoch,
+        rows: &[Replaced<'_>],
+        mut batch: Batch,
+        room: Room,
+    ) -> Result<Position, CellsError> {
+        let newest = rows
+            .iter()
+            .map(|(_, _, after)| *after)
+            .max_by_key(|after| after.promised);
+        let ceiling = match newest {
+            Some(newest) => self.raise_ceiling(epoch.partition, newest, &mut batch)?,
+            None => None,
+        };
+        for (key, before, after) in rows {
+            self.tally(epoch, key, before, after, &mut batch)?;
+        }
         let applied = self.cells.rows.apply_within(batch, room);
         match &applied {
             Ok(position) => self.tallied(epoch, *position),
@@ -87,8 +176,10 @@ impl<'a> Writer<'a> {
             Err(_) => drop(self.trees.counted.remove(&epoch)),
         }
         let position = applied?;
-        self.stored_under(epoch, key, ceiling);
-        self.sum_up(epoch, key, before, &after, position);
+        for (key, before, after) in rows {
+            self.stored_under(epoch, key, ceiling);
+            self.sum_up(epoch, key, before, after, position);
+        }
         Ok(position)
     }
 
@@ -123,7 +214,7 @@ impl<'a> Writer<'a> {
         self.trees.counted.remove(&epoch);
         self.trees.deleted.remove(&epoch);
         let mut removed = 0;
-        for table in [TALLIES, HEADS, INLINE_BODIES, FLOORS] {
+        for table in [TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS] {
             let start = physical(table, epoch, &[]);
             let found = self.cells.rows.scan(&start, &end_of(&start), limit)?.value;
             removed += found.len();

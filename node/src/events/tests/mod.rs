@@ -135,6 +135,7 @@ fn change(key: &str) -> Change {
     Change {
         bucket: [1; 16],
         op: [2; 16],
+        version: None,
         event: Event {
             happened: Happened::Put,
             time_ms: 1_000,

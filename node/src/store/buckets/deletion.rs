@@ -1,13 +1,13 @@
 //! Deleting a bucket: carries out the steps of `trellis_spec::gate::Deletion`.
 //!
-//! Objects alone keep a bucket from being deleted. Uploads that nobody completed go with it, and the collector gives the
+//! Only objects, versions and delete markers keep a bucket from being deleted. Uploads that nobody completed go with it, and the collector gives the
 //! space of their parts back (`trellis_spec::block::Dead::with_bucket`).
 
 use futures_util::future::join_all;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_spec::gate::{
-    DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Fate, GateState, Held, Swapped, may_decide,
+    DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped, may_decide,
 };
 use trellis_spec::listing::Counted;
 use trellis_spec::register::{Content, OpId};
@@ -16,6 +16,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::Buckets;
 use super::row::BucketRow;
+use super::versioning::open_gate;
 use crate::cluster::{ClusterError, Target, watched};
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
@@ -37,15 +38,19 @@ impl Buckets {
         let mut doubtful = Vec::new();
         let view = || self.coordinator.place(&BucketIndex::from_id(id).placement()).view;
         let mut closed_under = view();
-        let mut step = deletion.step();
+        let (mut step, mut open) = (deletion.step(), Gate::Open);
         loop {
             let input = match step {
-                DeletionStep::Claim => DeletionInput::Swapped(self.claim_bucket(id, me).await?),
+                DeletionStep::Claim => {
+                    let claimed;
+                    (claimed, open) = self.claim_bucket(id, me).await?;
+                    DeletionInput::Swapped(claimed)
+                }
                 DeletionStep::SetGate(state) => {
                     closed_under = view();
-                    DeletionInput::Gate(self.hold_gate(id, state).await?)
+                    DeletionInput::Gate(self.hold_gate(id, open, state).await?)
                 }
-                DeletionStep::List(ballot) => match self.find_contents(id, ballot).await {
+                DeletionStep::List(ballot) => match self.find_contents(id, open, ballot).await {
                     Ok(Some(rows)) => {
                         doubtful = rows;
                         DeletionInput::Listed(Emptiness::Live)
@@ -69,7 +74,8 @@ impl Buckets {
         Ok(())
     }
 
-    async fn claim_bucket(&self, id: BucketId, me: OpId) -> Result<Swapped, StoreError> {
+    /// Also returns the bucket's gate while it is open. Its settings cannot change as long as the claim holds.
+    async fn claim_bucket(&self, id: BucketId, me: OpId) -> Result<(Swapped, Gate), StoreError> {
         let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         if stored.row.bucket.state == BucketState::Deleted {
             return Err(StoreError::NoSuchBucket);
@@ -78,7 +84,8 @@ impl Buckets {
             by: me,
             since_ms: self.coordinator.now_ms(),
         };
-        self.swapped(stored.op, me, stored.row).await
+        let open = open_gate(&stored.row.settings);
+        Ok((self.swapped(stored.op, me, stored.row).await?, open))
     }
 
     async fn decide_bucket(&self, id: BucketId, me: OpId, fate: Fate) -> Result<Swapped, StoreError> {
@@ -102,8 +109,8 @@ impl Buckets {
         Ok(ballot.map_or(Swapped::Lost, Swapped::Under))
     }
 
-    async fn hold_gate(&self, id: BucketId, state: GateState) -> Result<Held, StoreError> {
-        match self.set_gate(id, state.gate, state.ballot).await {
+    async fn hold_gate(&self, id: BucketId, open: Gate, state: GateState) -> Result<Held, StoreError> {
+        match self.set_gate(id, state.gate.combined(open), state.ballot).await {
             Ok(()) => Ok(Held::Set),
             // Too few took it: either something newer stands there, or they cannot be reached. Nothing is decided.
             Err(ClusterError::Unknown) => Ok(Held::Newer),
@@ -113,9 +120,21 @@ impl Buckets {
 
     /// Looks for live objects, as replicas see them whose gate this deletion closed. If there are any, gives those of them
     /// that are not on a majority.
-    async fn find_contents(&self, id: BucketId, ballot: Stamp) -> Result<Option<Vec<RowKey>>, StoreError> {
+    async fn find_contents(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<Option<Vec<RowKey>>, StoreError> {
         let index = BucketIndex::from_id(id);
-        let mut span = index.span(index.objects_from(b""), self.coordinator.limits.scan_max_rows);
+        match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
+            None if open.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await,
+            found => Ok(found),
+        }
+    }
+
+    async fn find_live_rows(
+        &self,
+        index: BucketIndex,
+        table: RowKey,
+        ballot: Stamp,
+    ) -> Result<Option<Vec<RowKey>>, StoreError> {
+        let mut span = index.span(table, self.coordinator.limits.scan_max_rows);
         loop {
             let listed = self
                 .coordinator

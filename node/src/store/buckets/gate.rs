@@ -11,7 +11,8 @@ use trellis_spec::row::{BucketId, BucketState, Row};
 use trellis_spec::stamp::Stamp;
 
 use super::Buckets;
-use crate::cluster::{ClusterError, Gatekeeper, Target};
+use super::versioning::open_gate;
+use crate::cluster::{ClusterError, GATE_OP, Gatekeeper, Target};
 use crate::env::Boxed;
 use crate::store::ids::bucket_id;
 use crate::store::index::BucketIndex;
@@ -30,10 +31,10 @@ impl Buckets {
     /// What was read of a bucket counts unless its gate was closed and it turns out to be gone. A majority of the gates
     /// of a deleted bucket is closed, so no quorum misses it.
     pub(in crate::store) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
-        match gate {
-            Gate::Open => Ok(()),
+        match gate.is_closed() {
+            false => Ok(()),
             // Boxed, or every read would carry room for it.
-            Gate::Closed => match Box::pin(self.reopen(bucket)).await? {
+            true => match Box::pin(self.reopen(bucket)).await? {
                 Some(BehindGate::Open) | None => Ok(()),
                 Some(BehindGate::Gone) => Err(Box::pin(self.gone(bucket)).await),
             },
@@ -96,9 +97,10 @@ impl Buckets {
         let Some(stored) = stored else {
             return Ok(Some(BehindGate::Gone));
         };
+        let open = open_gate(&stored.row.settings);
         match stored.row.bucket.state {
             BucketState::Deleted => Ok(Some(BehindGate::Gone)),
-            BucketState::Active => self.open_gate(id, stored.ballot).await.map(Some),
+            BucketState::Active => self.open_gate(id, open, stored.ballot).await.map(Some),
             BucketState::Deleting { since_ms, .. } => {
                 let abandoned_ms = since_ms.saturating_add(self.coordinator.limits.deletion_abandoned_ms);
                 if self.coordinator.now_ms() < abandoned_ms {
@@ -107,15 +109,15 @@ impl Buckets {
                 let mut row = stored.row;
                 row.bucket.state = BucketState::Active;
                 match self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await? {
-                    Some(ballot) => self.open_gate(id, ballot).await.map(Some),
+                    Some(ballot) => self.open_gate(id, open, ballot).await.map(Some),
                     None => Ok(None),
                 }
             }
         }
     }
 
-    async fn open_gate(&self, id: BucketId, ballot: Stamp) -> Result<BehindGate, StoreError> {
-        match self.set_gate(id, Gate::Open, ballot).await {
+    async fn open_gate(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<BehindGate, StoreError> {
+        match self.set_gate(id, open, ballot).await {
             // Refused by something newer: the next look will see it.
             Ok(()) | Err(ClusterError::Unknown) => Ok(BehindGate::Open),
             Err(error) => Err(write_failed(error)),
@@ -126,8 +128,13 @@ impl Buckets {
     pub(super) async fn set_gate(&self, id: BucketId, gate: Gate, ballot: Stamp) -> Result<(), ClusterError> {
         let target = Target::of(BucketIndex::from_id(id).gate());
         let content = Content::Value(Row::Gate(gate));
+        let op = if gate.is_versioned() {
+            GATE_OP
+        } else {
+            self.coordinator.fresh_op()
+        };
         self.coordinator
-            .write_under(&target, self.coordinator.fresh_op(), content, ballot)
+            .write_under(&target, op, content, ballot)
             .await
             .map(|_| ())
     }

@@ -11,6 +11,7 @@ pub(super) mod rights;
 mod row;
 mod settings;
 pub(crate) mod usage;
+pub(super) mod versioning;
 
 use std::sync::Arc;
 
@@ -32,12 +33,14 @@ use super::{read_failed, write_failed};
 use crate::cluster::{Coordinator, Swapped, Target};
 use crate::env::boxed;
 use row::BucketRow;
+use versioning::VersionedBucket;
 
 /// What is remembered of a bucket.
 #[derive(Clone)]
 pub(super) struct KnownBucket {
     pub(super) info: BucketInfo,
     pub(super) settings: Arc<Settings>,
+    pub(super) versioned: Option<VersionedBucket>,
 }
 
 /// A bucket's row and how it got there.
@@ -105,6 +108,7 @@ impl Buckets {
         let known = |stored: StoredBucket| {
             Some(KnownBucket {
                 info: info(&stored.row.bucket)?,
+                versioned: VersionedBucket::of(&stored),
                 settings: stored.row.settings,
             })
         };
@@ -145,6 +149,7 @@ impl Buckets {
         let known = KnownBucket {
             info: created.clone(),
             settings: Arc::default(),
+            versioned: None,
         };
         self.cache.insert(name.clone(), known, self.cache.now());
         Ok(created)

@@ -19,7 +19,7 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::quota::{Held, Quota};
 use trellis_s3api::store::PartTarget;
 use trellis_spec::register::Fetch;
-use trellis_spec::row::Row;
+use trellis_spec::row::{Gate, Row};
 
 use super::Buckets;
 use super::pending::PendingParts;
@@ -273,7 +273,9 @@ impl Quotas {
         let usage = self.coordinator.usage_now(&ids, BucketIndex::SHARDS);
         let (usage, found) = tokio::join!(usage, self.coordinator.read(target, Fetch::Head));
         let found = found.map_err(read_failed)?;
-        let replaced = found.live().map(held_by).unwrap_or_default();
+        // While versioning is enabled, a new version replaces nothing.
+        let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();
+        let replaced = found.live().filter(is_replaced).map(held_by).unwrap_or_default();
         let usage = usage.values().next().copied().unwrap_or_default();
         let mut held = Held {
             objects: usage.objects,
@@ -302,7 +304,7 @@ impl Quotas {
 fn held_by(row: &Row) -> Held {
     let annotation = row.annotation().map(|annotation| &annotation.text);
     Held {
-        objects: u64::from(row.object().is_some()),
+        objects: u64::from(row.object().is_some() || row.version().is_some()),
         bytes: row.object().or(annotation).map_or(0, |object| object.size),
     }
 }

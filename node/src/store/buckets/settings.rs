@@ -8,7 +8,8 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Settings, SettingsChange};
 
 use super::Buckets;
-use crate::cluster::SINCE_EXTENDED_ROWS;
+use super::versioning::open_gate;
+use crate::cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING};
 use crate::env::boxed;
 use crate::store::ids::bucket_id;
 use crate::store::support::{CoordinatorExt, require_format};
@@ -50,12 +51,24 @@ impl Buckets {
             if changed == *row.settings {
                 return Ok(());
             }
+            row.settings.check_transition(&changed)?;
+            let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
+            let gate = (versioning(&changed) != versioning(&row.settings)).then(|| open_gate(&changed));
             row.settings = Arc::new(changed);
-            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+            require_format(
+                &self.coordinator,
+                gate.map_or(SINCE_EXTENDED_ROWS, |_| SINCE_VERSIONING),
+            )
+            .await?;
             let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
             // Also after a failure: what was known of it may be over.
             self.forget_bucket(id);
-            if swapped?.is_some() {
+            if let Some(ballot) = swapped? {
+                if let Some(gate) = gate {
+                    self.publish_versioning(id, gate, ballot).await;
+                    // A lookup that ran concurrently may have cached the previous state.
+                    self.forget_bucket(id);
+                }
                 return Ok(());
             }
         }

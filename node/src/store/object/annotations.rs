@@ -6,14 +6,13 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::checksum::Algorithm;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::quota::Held;
-use trellis_s3api::store::CopyObject;
 use trellis_s3api::store::annotations::{
-    ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
-    copied, seal,
+    ANNOTATIONS_MAX, Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, copied, seal,
 };
 use trellis_s3api::store::scan::Page;
 use trellis_spec::listing::Counted;
@@ -22,6 +21,7 @@ use trellis_spec::row::{Address, Annotation as Stored, NeededBy, Object, Row, Ve
 use trellis_spec::stamp::Stamp;
 
 use super::envelope::Sealing;
+use super::locate::{Addressed, Located, with_version};
 use super::{Objects, OpenObject, attributes};
 use crate::cluster::{SINCE_ANNOTATIONS, Span, Target};
 use crate::env::boxed;
@@ -46,37 +46,48 @@ struct Annotated<'a> {
     until_us: u64,
 }
 
+/// The annotations that a copy gets.
+pub(super) struct CopiedAnnotations<'a> {
+    /// Where the annotations of the source are.
+    pub(super) source: Address,
+    /// The metadata of the copy, which determine their encryption.
+    pub(super) metadata: &'a Metadata,
+    pub(super) checksum: Option<Algorithm>,
+    /// How many bytes the copy writes besides them.
+    pub(super) other_bytes: u64,
+}
+
 impl Objects {
-    /// Writes an annotation of the current version of an object.
+    /// Writes an annotation of a version.
     #[boxed]
-    pub(crate) async fn annotate(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(in crate::store) async fn annotate<'a>(
+        &'a self,
+        at: Addressed<'a>,
         put: PutAnnotation,
         text: Incoming,
     ) -> Result<ObjectInfo, StoreError> {
         require_format(&self.coordinator, SINCE_ANNOTATIONS).await?;
         self.coordinator.note_operation();
-        let object = self.current(bucket, key, Fetch::Head).await?;
+        let (Addressed { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
+        let (row, Located { object, version }) = (located.row(at), located);
         put.object.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let annotated = Annotated {
             bucket,
-            object: BucketIndex::of(bucket).object(key).address,
+            object: row,
             version: object.version,
             annotations: BucketIndex::of(bucket).annotations(key, object.version),
             until_us: self.coordinator.until_us(Some(0)),
         };
         self.refuse_too_many(&annotated.annotations, &put.name).await?;
         let (metadata, text) = seal(&*self.encryption_keys, &attributes::to_metadata(&object.headers), text).await?;
-        let (op, object) = (self.coordinator.fresh_op(), Content::Value(Row::Object(object)));
+        let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
         let noted = self
             .notifier
-            .record(bucket, key, op, &object, ChangeCause::PutAnnotation)
+            .record_change(bucket, (key, id), op, Some(&object), ChangeCause::PutAnnotation)
             .await?;
         let (info, stamp) = self.write_text(&annotated, &put.name, op, metadata, text).await?;
         noted.made(stamp);
-        Ok(info)
+        Ok(with_version(info, version))
     }
 
     /// Refuses one more than an object can have. Of those that are written at the same moment, some may come on top.
@@ -136,18 +147,19 @@ impl Objects {
 
     /// Opens the text of an annotation.
     #[boxed]
-    pub(crate) async fn open_annotation(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(in crate::store) async fn open_annotation<'a>(
+        &'a self,
+        at: Addressed<'a>,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
         self.coordinator.note_operation();
-        let object = self.current(bucket, key, Fetch::Head).await?;
-        let annotations = BucketIndex::of(bucket).annotations(key, object.version);
+        let Located { object, version } = self.locate(at, Fetch::Head).await?;
+        let annotations = BucketIndex::of(at.bucket).annotations(at.key, object.version);
         let text = self.text_at(&annotations, name, Fetch::Full).await?;
         let text = text.ok_or(StoreError::NoSuchAnnotation)?;
-        Ok(self.open_text(annotations, name, text))
+        let open = self.open_text(annotations, name, text);
+        let info = with_version(open.info, version);
+        Ok(OpenObject { info, ..open })
     }
 
     fn open_text(&self, annotations: Address, name: &AnnotationName, text: Object) -> OpenObject {
@@ -166,16 +178,15 @@ impl Objects {
         Ok(found.live().and_then(Row::annotation).map(|stored| stored.text.clone()))
     }
 
-    /// Annotations of the current version of an object.
+    /// Annotations of a version.
     #[boxed]
-    pub(crate) async fn annotations_page(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(in crate::store) async fn annotations_page<'a>(
+        &'a self,
+        at: Addressed<'a>,
         scan: &AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        let object = self.current(bucket, key, Fetch::Head).await?;
-        self.annotations_at(&BucketIndex::of(bucket).annotations(key, object.version), scan)
+        let object = self.locate(at, Fetch::Head).await?.object;
+        self.annotations_at(&BucketIndex::of(at.bucket).annotations(at.key, object.version), scan)
             .await
     }
 
@@ -223,26 +234,25 @@ impl Objects {
         }
     }
 
-    /// Removes an annotation of the current version of an object, if there is one.
+    /// Removes an annotation of a version, if there is one.
     #[boxed]
-    pub(crate) async fn remove_annotation(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(in crate::store) async fn remove_annotation<'a>(
+        &'a self,
+        at: Addressed<'a>,
         name: &AnnotationName,
         condition: &WriteCondition,
     ) -> Result<(), StoreError> {
         self.coordinator.note_operation();
-        let object = self.current(bucket, key, Fetch::Head).await?;
+        let (Addressed { bucket, key, .. }, Located { object, version }) = (at, self.locate(at, Fetch::Head).await?);
         condition.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let annotations = BucketIndex::of(bucket).annotations(key, object.version);
         if self.text_at(&annotations, name, Fetch::Head).await?.is_none() {
             return Ok(());
         }
-        let (op, object) = (self.coordinator.fresh_op(), Content::Value(Row::Object(object)));
+        let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
         let noted = self
             .notifier
-            .record(bucket, key, op, &object, ChangeCause::DeleteAnnotation)
+            .record_change(bucket, (key, id), op, Some(&object), ChangeCause::DeleteAnnotation)
             .await?;
         let target = Target::of(Address::annotation(&annotations, name.as_str()));
         let removed = self.coordinator.write(&target, op, Content::Tombstone, u64::MAX).await;
@@ -250,47 +260,45 @@ impl Objects {
         Ok(())
     }
 
-    /// Gives the version that a copy is going to be the annotations of its source, if it is to have them. Returns until when
-    /// the copy may be proposed.
-    pub(crate) async fn copy_annotations(
-        &self,
-        source: &OpenObject,
+    /// Gives a new object the annotations of its source, and extends the deadline of its `owner` for them. Returns whether
+    /// there were any.
+    #[boxed]
+    pub(super) async fn copy_annotations<'a>(
+        &'a self,
+        copy: &'a CopiedAnnotations<'a>,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        version: VersionId,
-        copy: &CopyObject,
-    ) -> Result<u64, StoreError> {
-        let entries = match copy.annotations {
-            AnnotationDirective::Copy => {
-                let all = AnnotationScan::first(usize::MAX - 1);
-                self.annotations_at(&source.annotations, &all).await?.entries
-            }
-            AnnotationDirective::Exclude => Vec::new(),
-        };
+        owner: &mut Owner,
+    ) -> Result<bool, StoreError> {
+        let all = AnnotationScan::first(usize::MAX - 1);
+        let entries = self.annotations_at(&copy.source, &all).await?.entries;
+        if entries.is_empty() {
+            return Ok(false);
+        }
         let bytes: u64 = entries.iter().map(|annotation| annotation.info.size).sum();
-        let until_us = self.coordinator.until_us(Some(source.row.size.saturating_add(bytes)));
+        owner.until_us = self.coordinator.until_us(Some(copy.other_bytes.saturating_add(bytes)));
         let annotated = Annotated {
             bucket,
-            object: BucketIndex::of(bucket).object(key).address,
-            version,
-            annotations: BucketIndex::of(bucket).annotations(key, version),
-            until_us,
+            object: owner.row.clone(),
+            version: owner.version,
+            annotations: BucketIndex::of(bucket).annotations(key, owner.version),
+            until_us: owner.until_us,
         };
         let copies = entries.into_iter().map(|Annotation { name, .. }| {
             let annotated = &annotated;
             async move {
-                let Some(text) = self.text_at(&source.annotations, &name, Fetch::Full).await? else {
+                let Some(text) = self.text_at(&copy.source, &name, Fetch::Full).await? else {
                     // It was removed meanwhile.
                     return Ok(());
                 };
-                let text = self.open_text(source.annotations.clone(), &name, text);
-                let (metadata, text) = copied(&*self.encryption_keys, text, &copy.metadata, copy.checksum).await?;
+                let text = self.open_text(copy.source.clone(), &name, text);
+                let (metadata, text) = copied(&*self.encryption_keys, text, copy.metadata, copy.checksum).await?;
                 let written = self.write_text(annotated, &name, self.coordinator.fresh_op(), metadata, text);
                 written.await.map(drop)
             }
         });
         let copies = stream::iter(copies).buffer_unordered(COPIES_AT_A_TIME);
         copies.try_collect::<()>().await?;
-        Ok(until_us)
+        Ok(true)
     }
 }

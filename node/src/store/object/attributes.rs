@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectPart, Timestamp};
-use trellis_spec::row::Object;
+use trellis_spec::row::{Object, Upload};
 
 pub(crate) type Headers = BTreeMap<String, String>;
 
@@ -13,6 +13,8 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const CHECKSUM_ALGORITHM: &str = "x-amz-checksum-algorithm";
 const STORAGE_CLASS: &str = "x-amz-storage-class";
+/// Headers that describe a row, and that neither clients nor copies may get.
+const INTERNAL: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
 
 /// Metadata as headers.
 pub(crate) fn to_headers(metadata: &Metadata) -> Headers {
@@ -36,7 +38,7 @@ pub(crate) fn to_metadata(headers: &Headers) -> Metadata {
             metadata.user.insert(user.to_owned(), value.clone());
         } else if let Some((_, _, get_mut)) = NAMED.iter().find(|(named, _, _)| named == name) {
             *get_mut(&mut metadata) = Some(value.clone());
-        } else if !name.starts_with(CHECKSUM_PREFIX) {
+        } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL.contains(&name.as_str()) {
             metadata.beside.insert(name.clone(), value.clone());
         }
     }

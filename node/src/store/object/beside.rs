@@ -9,16 +9,20 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{BesideChange, ObjectInfo, ObjectKey};
 use trellis_spec::register::{Content, Fetch, OpId};
-use trellis_spec::row::{Object, Row};
+use trellis_spec::row::{Object, ObjectChange, Row};
+use trellis_spec::version::VersionId;
 
-use super::{Objects, parts_of};
+use super::Objects;
+use super::locate::{Addressed, Located};
 use crate::env::boxed;
+use crate::env::seeded::NodeRules;
 use crate::events::Noted;
 use crate::store::cause::ChangeCause;
 use crate::store::commit::{Commit, CommitMode, Committed, Outcome};
 use crate::store::index::BucketIndex;
 use crate::store::read_failed;
 use crate::store::support::CoordinatorExt;
+use crate::store::versions::unexpected;
 
 /// After this many lost races, a change no longer competes with the writes that supersede it. An unconditional write takes
 /// one round trip and a change takes three, so a steady writer could otherwise win every race.
@@ -37,29 +41,41 @@ struct Attempt {
 }
 
 impl Objects {
-    /// Changes headers of the current version of an object. Its content, ETag and modification time stay the same.
-    ///
-    /// A race that is lost to another write is retried until the request deadline.
+    /// Changes headers of a version. Its content, ETag and modification time stay the same.
     #[boxed]
-    pub(crate) async fn change_headers(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(in crate::store) async fn change_headers<'a>(
+        &'a self,
+        at: Addressed<'a>,
         change: &BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.coordinator.note_operation();
-        let changed = self.swap_headers(bucket, key, change).await?;
-        Ok(self
-            .envelopes
-            .describe(&changed, &parts_of(&self.coordinator, &changed).await?))
+        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
+        if is_null && self.buckets.versioning(at.bucket).await?.is_none() {
+            match self.swap_headers(at.bucket, at.key, change).await {
+                Ok(Some(object)) => return self.describe(Located { object, version: None }).await,
+                Ok(None) => {}
+                Err(StoreError::NoSuchKey) => return Err(at.missing()),
+                Err(error) => return Err(error),
+            }
+        }
+        let Located { object, version } = self.locate(at, Fetch::Head).await?;
+        let (id, _) = version.ok_or_else(unexpected)?;
+        let amendment = ObjectChange {
+            headers: change.clone(),
+            ..ObjectChange::default()
+        };
+        let amended = self.amend(at, (id, &object), amendment, ChangeCause::of_headers(change));
+        self.describe(amended.await?.ok_or_else(unexpected)?).await
     }
 
+    /// Changes an object in a bucket without versioning. A race that is lost to another write is retried until the request
+    /// deadline. Returns `None` if the bucket turns out to have versioning.
     async fn swap_headers(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         change: &BesideChange,
-    ) -> Result<Object, StoreError> {
+    ) -> Result<Option<Object>, StoreError> {
         let (clock, target) = (&self.coordinator.env.clock, BucketIndex::of(bucket).object(key));
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let (mut lost, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
@@ -75,17 +91,24 @@ impl Objects {
             let found = self.coordinator.read(&target, Fetch::Full).await;
             let found = found.map_err(|error| failed(read_failed(error)))?;
             self.buckets.check_gate(bucket, found.gate).await.map_err(failed)?;
+            if found.gate.invalidates_unversioned_read::<NodeRules>() {
+                return if was_uncertain {
+                    Err(StoreError::OutcomeUnknown)
+                } else {
+                    Ok(None)
+                };
+            }
             let accepted = found.accepted.ok_or(StoreError::NoSuchKey)?;
             let current = accepted.content.live().and_then(Row::object);
             let current = current.ok_or(StoreError::NoSuchKey)?;
             if let Some(attempt) = lost.take() {
                 if accepted.op == attempt.op {
                     attempt.event.made(accepted.ballot);
-                    return Ok(attempt.changed);
+                    return Ok(Some(attempt.changed));
                 }
                 // Its event stays unsettled, and is delivered like that of any write with an unknown outcome.
                 if is_superseded(&attempt.before, current, change) {
-                    return Ok(attempt.changed);
+                    return Ok(Some(attempt.changed));
                 }
                 if !attempt.is_uncertain {
                     attempt.event.not_made();
@@ -114,8 +137,8 @@ impl Objects {
             };
             let Outcome { result, event } = self.committer.commit(commit).await.map_err(failed)?;
             let is_uncertain = match result {
-                Ok(Committed::Done(_)) => return Ok(changed),
-                Ok(Committed::Refused(_)) => false,
+                Ok(Committed::Done(_)) => return Ok(Some(changed)),
+                Ok(Committed::Refused(_) | Committed::Versioned) => false,
                 Err(StoreError::OutcomeUnknown) => true,
                 Err(error) => return Err(failed(error)),
             };

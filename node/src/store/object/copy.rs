@@ -4,11 +4,14 @@ use futures_util::future::try_join_all;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, Origin, PutObject, read_whole};
 use trellis_spec::row::{Block, BlockReference, Body, Object};
 
+use super::annotations::CopiedAnnotations;
 use super::envelope::Sealing;
-use super::{Objects, OpenObject, Writer, attributes};
+use super::locate::Addressed;
+use super::{Destination, Objects, OpenObject, Writer, attributes};
 use crate::cluster::BlockError;
 use crate::env::boxed;
 use crate::store::cause::ChangeCause;
@@ -30,10 +33,20 @@ impl Objects {
         let writer = Writer { origin, cause };
         let kept = source.info.checksum;
         let keeps_checksum = copy.checksum.is_none() || copy.checksum == kept.map(|sum| sum.value.algorithm());
-        let owner = self.owner_of_new(bucket, key, Some(0));
-        // Few have any: their state lies on the heap.
-        let annotations = Box::pin(self.copy_annotations(&source, bucket, key, owner.version, &copy));
-        let until_us = annotations.await?;
+        let owner = self.owner_of_new(bucket, key, Some(0)).await?;
+        // The deadline of a copy that writes the bytes again.
+        let mut rewriting = Owner {
+            until_us: self.coordinator.until_us(Some(source.row.size)),
+            ..owner.clone()
+        };
+        let annotations = CopiedAnnotations {
+            source: source.annotations.clone(),
+            metadata: &copy.metadata,
+            checksum: copy.checksum,
+            other_bytes: source.row.size,
+        };
+        let has_annotations = copy.annotations == AnnotationDirective::Copy
+            && self.copy_annotations(&annotations, bucket, key, &mut rewriting).await?;
         let is_verified = source.envelope.is_none() || source.stream.is_some();
         let reused = if keeps_checksum && is_verified && source.key == copy.key {
             self.reuse(&owner, &source.row.body).await?
@@ -53,10 +66,11 @@ impl Objects {
                 };
                 let sealing = source.key.as_ref().zip(source.stream);
                 let sealing = sealing.and_then(|(key, stream)| Sealing::new(key, stream));
-                self.envelopes
-                    .finish_object(&owner.row.key, &mut object, kept, &[], sealing);
+                let row = Addressed::current(bucket, key).envelope_row();
+                self.envelopes.finish_object(&row, &mut object, kept, &[], sealing);
+                let destination = Destination::new(owner, has_annotations);
                 let mut info = self
-                    .write_object(writer, bucket, key, object, &copy.condition, owner.until_us)
+                    .write_object(writer, bucket, key, object, &copy.condition, &destination)
                     .await?;
                 // The row may hold it encrypted.
                 info.checksum = info.checksum.or(kept);
@@ -68,8 +82,15 @@ impl Objects {
                     condition: copy.condition,
                 };
                 let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
-                let owner = Owner { until_us, ..owner };
-                self.put(writer, bucket, key, put, body, owner).await
+                self.put(
+                    writer,
+                    bucket,
+                    key,
+                    put,
+                    body,
+                    Destination::new(rewriting, has_annotations),
+                )
+                .await
             }
         }
     }

@@ -145,7 +145,7 @@ impl Envelopes {
         is_authenticated(&object.headers).then(|| {
             Box::new(Envelope {
                 context: object_context(row, object, &parts),
-                upload_key: (!parts.is_empty()).then(|| self.upload_key(object.version.0)),
+                upload_key: (!parts.is_empty()).then(|| self.upload_key(object.body_owner().0)),
                 parts,
             })
         })

@@ -1,11 +1,14 @@
-//! Objects: put, get, head, delete.
+//! Objects: put, get and head.
 
+mod amend;
 pub(crate) mod annotations;
 pub(crate) mod attributes;
 pub(crate) mod beside;
 pub(crate) mod copy;
-pub(super) mod encrypted;
+pub(super) mod delete;
 pub(super) mod envelope;
+pub(super) mod locate;
+mod restore;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,28 +21,31 @@ use trellis_s3api::checksum::Digests;
 use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId, StreamRange};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::store::{ByteStream, Origin, PutObject};
 use trellis_spec::gate::Gate;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row, RowKey, VersionId};
+use trellis_spec::version;
+use trellis_spec::version::lock::Lock;
 
 use super::blocks_out::{load_page, read_body, read_parts};
 use super::buckets::Buckets;
 use super::buckets::quota::Quotas;
 use super::cause::ChangeCause;
+use super::commit::version::{Added, VersionCommit};
 use super::commit::{Commit, CommitMode, Committed, Committer};
 use super::events::Notifier;
 use super::ids::conditional_op;
 use super::index::BucketIndex;
 use super::ingest::{Ingested, Owner, ingest};
-use super::read_failed;
 use super::secrets::EncryptionKeys;
 use super::support::CoordinatorExt;
-use crate::cluster::{Coordinator, Target};
+use super::versions::Versions;
+use crate::cluster::{Coordinator, LogUse, Target, object_row};
 use crate::env::boxed;
-use encrypted::object_row;
 use envelope::{Envelope, Envelopes, Sealing};
+use locate::{Addressed, Located, with_version};
 
 /// To send so much takes a client longer than a look at the row.
 const WORTH_A_LOOK_BYTES: u64 = 4 << 20;
@@ -101,6 +107,30 @@ pub(super) struct Writer<'a> {
     pub(super) cause: ChangeCause,
 }
 
+/// What has been stored for a new object, or will be, before its row is written.
+struct Destination {
+    owner: Owner,
+    has_annotations: bool,
+    /// The version whose body the object shares.
+    shares_body_of: Option<version::VersionId>,
+}
+
+impl Destination {
+    fn new(owner: Owner, has_annotations: bool) -> Self {
+        Destination {
+            owner,
+            has_annotations,
+            shares_body_of: None,
+        }
+    }
+
+    /// Whether any blocks or annotations refer to the owner.
+    fn is_referenced(&self, object: &Object) -> bool {
+        let has_own_blocks = !matches!(object.body, Body::Inline(_)) && self.shares_body_of.is_none();
+        has_own_blocks || self.has_annotations
+    }
+}
+
 /// Objects, with their tags, ACLs and annotations.
 pub(super) struct Objects {
     pub(super) coordinator: Arc<Coordinator>,
@@ -110,6 +140,7 @@ pub(super) struct Objects {
     pub(super) quotas: Arc<Quotas>,
     pub(super) committer: Arc<Committer>,
     pub(super) notifier: Arc<Notifier>,
+    pub(super) versions: Arc<Versions>,
 }
 
 impl Objects {
@@ -149,12 +180,19 @@ impl Objects {
     }
 
     /// The owner of the blocks of an object that is about to be written, and has so many bytes.
-    pub(super) fn owner_of_new(&self, bucket: &BucketInfo, key: &ObjectKey, size: Option<u64>) -> Owner {
-        Owner {
-            row: BucketIndex::of(bucket).object(key).address,
-            version: self.coordinator.fresh_version(),
-            until_us: self.coordinator.until_us(size),
-        }
+    pub(super) async fn owner_of_new(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        size: Option<u64>,
+    ) -> Result<Owner, StoreError> {
+        let (index, version) = (BucketIndex::of(bucket), self.coordinator.fresh_version());
+        let row = match self.buckets.versioning(bucket).await? {
+            Some(_) => index.versioned(key).attempt_log(version),
+            None => index.object(key).address,
+        };
+        let until_us = self.coordinator.until_us(size);
+        Ok(Owner { row, version, until_us })
     }
 
     /// Writes an object that a client uploads in one request.
@@ -170,8 +208,9 @@ impl Objects {
         self.quotas
             .refuse_over_quota(bucket, key, body.announced_size())
             .await?;
-        let owner = self.owner_of_new(bucket, key, body.announced_size());
-        self.put(writer, bucket, key, put, body, owner).await
+        let owner = self.owner_of_new(bucket, key, body.announced_size()).await?;
+        self.put(writer, bucket, key, put, body, Destination::new(owner, false))
+            .await
     }
 
     /// Stores the body, then writes the row: the old object is there until the new one is.
@@ -182,8 +221,9 @@ impl Objects {
         key: &ObjectKey,
         put: PutObject,
         mut body: Incoming,
-        owner: Owner,
+        destination: Destination,
     ) -> Result<ObjectInfo, StoreError> {
+        let owner = &destination.owner;
         let is_quick = |bytes| bytes < WORTH_A_LOOK_BYTES;
         if !put.condition.is_none() && !body.announced_size().is_some_and(is_quick) {
             self.refuse_early(writer.origin, bucket, key, &put.condition).await?;
@@ -191,10 +231,11 @@ impl Objects {
         self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
         let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
-        let Ingested { body, digests } = ingest(&self.coordinator, &owner, body).await?;
-        let object = self.new_object(&owner.row.key, owner.version, &put.metadata, (body, &digests), sealing);
+        let Ingested { body, digests } = ingest(&self.coordinator, owner, body).await?;
+        let row = Addressed::current(bucket, key).envelope_row();
+        let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), sealing);
         let mut info = self
-            .write_object(writer, bucket, key, object, &put.condition, owner.until_us)
+            .write_object(writer, bucket, key, object, &put.condition, &destination)
             .await?;
         // The row may hold it encrypted.
         info.checksum = info.checksum.or(digests.object_checksum());
@@ -210,6 +251,9 @@ impl Objects {
         key: &ObjectKey,
         condition: &WriteCondition,
     ) -> Result<(), StoreError> {
+        if self.buckets.versioning(bucket).await?.is_some() {
+            return Box::pin(self.refuse_version_early(origin, bucket, key, condition)).await;
+        }
         let found = self
             .coordinator
             .read(&BucketIndex::of(bucket).object(key), Fetch::Head)
@@ -231,6 +275,31 @@ impl Objects {
         Ok(condition.holds(etag.as_ref())?)
     }
 
+    /// The same in a versioned bucket.
+    async fn refuse_version_early(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        condition: &WriteCondition,
+    ) -> Result<(), StoreError> {
+        let current = match self.locate(Addressed::current(bucket, key), Fetch::Head).await {
+            Ok(current) => current.object,
+            Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => return Ok(condition.holds(None)?),
+            Err(_) => return Ok(()),
+        };
+        let Err(unmet) = condition.holds(Some(&self.envelopes.etags.decrypt(&current.etag))) else {
+            return Ok(());
+        };
+        // The current version may be from an earlier attempt, whose response the client did not receive.
+        let op = conditional_op(&self.coordinator, origin, bucket, key, condition, &current.etag);
+        let row = Target::of(BucketIndex::of(bucket).versioned(key).row(version::RowId::Current));
+        match self.coordinator.read(&row, Fetch::Head).await {
+            Ok(found) if found.accepted.as_ref().is_none_or(|held| held.op != op) => Err(unmet.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Writes the row of an object whose body is stored.
     async fn write_object(
         &self,
@@ -239,7 +308,7 @@ impl Objects {
         key: &ObjectKey,
         object: Object,
         condition: &WriteCondition,
-        until_us: u64,
+        destination: &Destination,
     ) -> Result<ObjectInfo, StoreError> {
         let _admitted = self.quotas.admit(bucket, key, object.size).await?;
         let op = if condition.is_none() {
@@ -247,117 +316,95 @@ impl Objects {
         } else {
             conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
         };
-        let info = self.envelopes.describe(&object, &[]);
-        // What refers to no block needs no limit: it may be tried again above a row that a wrong clock wrote.
-        let until_us = match &object.body {
-            Body::Inline(_) => u64::MAX,
-            Body::Blocks(_) | Body::Paged(_) => until_us,
+        let refused = |current: Option<Etag>| match condition.holds(current.as_ref()) {
+            Err(unmet) => unmet.into(),
+            // The condition holds of what is there now: it failed on something in between.
+            Ok(()) => StoreError::PreconditionFailed,
         };
-        let content = Content::Value(object_row(object));
-        let commit = Commit {
+        let (info, owner) = (self.envelopes.describe(&object, &[]), &destination.owner);
+        let is_referenced = destination.is_referenced(&object);
+
+        if owner.row == BucketIndex::of(bucket).object(key).address {
+            // What refers to no block needs no limit: it may be tried again above a row that a wrong clock wrote.
+            let until_us = match &object.body {
+                Body::Inline(_) => u64::MAX,
+                Body::Blocks(_) | Body::Paged(_) => owner.until_us,
+            };
+            let commit = Commit {
+                bucket,
+                key,
+                op,
+                content: Content::Value(object_row(object.clone())),
+                cause,
+                mode: CommitMode::Request { condition, until_us },
+            };
+            match self.committer.commit(commit).await?.finish()? {
+                Committed::Done(None) => return Ok(info),
+                // What stands there may be from an earlier attempt of the same operation, with the same content.
+                Committed::Done(Some(accepted)) => {
+                    return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
+                }
+                Committed::Refused(current) => return Err(refused(current)),
+                // The references name the object's row as their owner, and would not keep a version alive.
+                Committed::Versioned if is_referenced => return Err(StoreError::OutcomeUnknown),
+                Committed::Versioned => {}
+            }
+        }
+
+        let own = is_referenced.then_some((object.version, LogUse::New));
+        let shared = destination
+            .shares_body_of
+            .map(|source| (object.body_owner(), LogUse::Shared(source)));
+        let commit = VersionCommit {
             bucket,
             key,
             op,
-            content,
+            object: Some(object),
             cause,
-            mode: CommitMode::Request { condition, until_us },
+            condition: self.committer.version_condition(condition),
+            logs: own.into_iter().chain(shared).collect(),
+            until_us: owner.until_us,
         };
-        match self.committer.commit(commit).await?.finish()? {
-            Committed::Done(None) => Ok(info),
-            // What stands there may be from an earlier attempt of the same operation, with the same content.
-            Committed::Done(Some(accepted)) => {
-                Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])))
-            }
-            Committed::Refused(current) => {
-                condition.holds(current.as_ref())?;
-                // The condition holds of what is there now: it failed on something in between.
-                Err(StoreError::PreconditionFailed)
-            }
+        match self.committer.add_version(commit).await? {
+            Added::Version(id) => Ok(with_version(info, Some((id, Lock::default())))),
+            Added::Refused(current) => Err(refused(current)),
         }
     }
 
-    /// Opens the current version.
+    /// Opens a version.
     #[boxed]
-    pub(super) async fn open(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
+    pub(super) async fn open<'a>(&'a self, at: Addressed<'a>) -> Result<OpenObject, StoreError> {
         self.coordinator.note_operation();
-        let target = BucketIndex::of(bucket).object(key);
-        let row = self.current_at(bucket, &target, Fetch::Full).await?;
-        let parts = parts_of(&self.coordinator, &row).await?;
-        let annotations = BucketIndex::of(bucket).annotations(key, row.version);
-        Ok(self.open_row(&target.address.key, row, parts, annotations))
+        let Located { object, version } = self.locate(at, Fetch::Full).await?;
+        let parts = parts_of(&self.coordinator, &object).await?;
+        let annotations = BucketIndex::of(at.bucket).annotations(at.key, object.version);
+        let open = self.open_row(&at.envelope_row(), object, parts, annotations);
+        let info = with_version(open.info, version);
+        Ok(OpenObject { info, ..open })
     }
 
-    /// The current version without its bytes.
+    /// A version without its bytes.
     #[boxed]
-    pub(super) async fn head(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        let row = self.current(bucket, key, Fetch::Head).await?;
-        Ok(self.envelopes.describe(&row, &parts_of(&self.coordinator, &row).await?))
+    pub(super) async fn head<'a>(&'a self, at: Addressed<'a>) -> Result<ObjectInfo, StoreError> {
+        self.describe(self.locate(at, Fetch::Head).await?).await
     }
 
-    /// The same with the checksums that are stored encrypted, if the object's key is available.
+    async fn describe(&self, Located { object, version }: Located) -> Result<ObjectInfo, StoreError> {
+        let parts = parts_of(&self.coordinator, &object).await?;
+        Ok(with_version(self.envelopes.describe(&object, &parts), version))
+    }
+
+    /// The same as `head`, with the checksums that are stored encrypted, if the object's key is available.
     #[boxed]
-    pub(super) async fn head_with_key(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+    pub(super) async fn head_with_key<'a>(
+        &'a self,
+        at: Addressed<'a>,
         customer: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        let target = BucketIndex::of(bucket).object(key);
-        let row = self.current_at(bucket, &target, Fetch::Head).await?;
-        let parts = parts_of(&self.coordinator, &row).await?;
-        self.envelopes
-            .describe_with_key(&target.address.key, &row, parts, customer)
-            .await
-    }
-
-    /// The row as a quorum knows it, in a bucket that was there when it was read.
-    pub(super) async fn current(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        fetch: Fetch,
-    ) -> Result<Object, StoreError> {
-        self.current_at(bucket, &BucketIndex::of(bucket).object(key), fetch)
-            .await
-    }
-
-    async fn current_at(&self, bucket: &BucketInfo, target: &Target, fetch: Fetch) -> Result<Object, StoreError> {
-        let failed = |error| match self.coordinator.is_corrupt_here(target) {
-            true => StoreError::Unavailable(
-                "the object is corrupt on this node, and no intact replica responded".to_owned(),
-            ),
-            false => read_failed(error),
-        };
-        let found = self.coordinator.read(target, fetch).await.map_err(failed)?;
-        self.buckets.check_gate(bucket, found.gate).await?;
-        found.accepted.and_then(live_object).ok_or(StoreError::NoSuchKey)
-    }
-
-    /// Deletes: writes a tombstone, over nothing too.
-    #[boxed]
-    pub(super) async fn delete(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: &WriteCondition,
-    ) -> Result<(), StoreError> {
-        let op = conditional_op(&self.coordinator, origin, bucket, key, condition, "");
-        let commit = Commit {
-            bucket,
-            key,
-            op,
-            content: Content::Tombstone,
-            cause: ChangeCause::Delete,
-            mode: CommitMode::Request {
-                condition,
-                until_us: u64::MAX,
-            },
-        };
-        match self.committer.commit(commit).await?.finish()? {
-            Committed::Done(_) => Ok(()),
-            Committed::Refused(current) => Ok(condition.holds(current.as_ref())?),
-        }
+        let Located { object, version } = self.locate(at, Fetch::Head).await?;
+        let (row, parts) = (at.envelope_row(), parts_of(&self.coordinator, &object).await?);
+        let info = self.envelopes.describe_with_key(&row, &object, parts, customer).await?;
+        Ok(with_version(info, version))
     }
 }
 

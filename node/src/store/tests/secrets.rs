@@ -10,7 +10,7 @@ use trellis_spec::row::{Address, Annotation, BlockName, Body, BucketId, Inline, 
 
 use super::three;
 use crate::cluster::Limits;
-use crate::store::object::encrypted::object_row;
+use crate::cluster::object_row;
 use crate::store::support::CoordinatorExt;
 use crate::store::{ClusterStore, SecretError};
 use crate::testing::network::{Faults, SimulatedNetwork};

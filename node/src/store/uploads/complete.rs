@@ -20,29 +20,33 @@ use trellis_s3api::object::{Etag, ObjectInfo, ObjectKey};
 use trellis_s3api::store::scan::UploadId;
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{
-    Address, Body, Completion, Manifest, NeededBy, Object, Swap, UploadId as RowUploadId, UploadState,
+    Address, Body, Completion, Manifest, NeededBy, Object, Swap, Upload, UploadId as RowUploadId, UploadState,
 };
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::VersionId;
+use trellis_spec::version::lock::Lock;
 
 use super::assembly::Request;
+use super::versioned::Earlier;
 use super::{Outlived, StoredUpload, Uploads};
-use crate::cluster::{ClusterError, Swapped, Target};
+use crate::cluster::{ClusterError, Swapped, Target, object_row};
 use crate::env::boxed;
 use crate::store::buckets::quota::Admitted;
 use crate::store::cause::ChangeCause;
+use crate::store::commit::version::Added;
 use crate::store::commit::{Commit, CommitMode, Committed};
 use crate::store::ids::upload_id;
 use crate::store::index::BucketIndex;
 use crate::store::ingest::write_pages;
-use crate::store::object::encrypted::object_row;
+use crate::store::object::locate::with_version;
 use crate::store::object::{parts_in, parts_of};
 use crate::store::parts::{StoredPart, stored_parts};
 use crate::store::support::CoordinatorExt;
 use crate::store::{read_failed, write_failed};
 
 type Parts = BTreeMap<u16, Vec<StoredPart>>;
-/// A completed object, with the pages of its manifest if this request wrote them.
-type Completed = (Object, Vec<Manifest>);
+/// A completed object, with the pages of its manifest if this request wrote them, and its version ID if it has one.
+type Completed = (Object, Vec<Manifest>, Option<VersionId>);
 
 /// What an upload is to become.
 struct Plan {
@@ -116,7 +120,7 @@ impl Uploads {
     ) -> Result<ObjectInfo, StoreError> {
         let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         // The steps are boxed because their states together would fill a large part of the stack.
-        let (object, pages) = match Box::pin(self.claim(bucket, key, id, request)).await {
+        let (object, pages, version) = match Box::pin(self.claim(bucket, key, id, request)).await {
             Ok(plan) => Box::pin(self.write_completed(bucket, key, plan, condition)).await,
             Err(Unclaimed::Completed(completion)) => self.answer_again(bucket, key, completion).await,
             // Without its claim it proposed no object.
@@ -128,9 +132,11 @@ impl Uploads {
             false => pages.into_iter().flat_map(parts_in).collect(),
         };
         let row = BucketIndex::of(bucket).object(key).address.key;
-        self.envelopes
+        let info = self
+            .envelopes
             .describe_with_key(&row, &object, parts, request.customer)
-            .await
+            .await?;
+        Ok(with_version(info, version.map(|id| (id, Lock::default()))))
     }
 
     /// Moves the upload from open to completing, and stores the manifest.
@@ -180,7 +186,8 @@ impl Uploads {
         request: Request<'_>,
     ) -> Result<Plan, Unclaimed> {
         let upload = self.stored_upload(bucket, key, id);
-        let (upload, (parts, _)) = try_join(upload, stored_parts(&self.coordinator, id, 0, usize::MAX)).await?;
+        let (mut upload, (parts, _)) = try_join(upload, stored_parts(&self.coordinator, id, 0, usize::MAX)).await?;
+        self.note_versioning(bucket, &mut upload).await?;
         let fingerprint = self.request_digest(&upload, request.asked);
         match upload.row.state.clone() {
             UploadState::Open => match self.assembled((bucket, key), upload, &parts, request).await {
@@ -209,6 +216,14 @@ impl Uploads {
             UploadState::Completing(_) => Err(Unclaimed::Failed(StoreError::SlowDown)),
             UploadState::Completed(_) | UploadState::Aborted => Err(Unclaimed::Failed(StoreError::NoSuchUpload)),
         }
+    }
+
+    /// Marks the row that a claim will write if the bucket has versioning, so that the collector looks for the upload's versions.
+    async fn note_versioning(&self, bucket: &BucketInfo, upload: &mut StoredUpload) -> Result<(), StoreError> {
+        if self.buckets.versioning(bucket).await?.is_some() {
+            upload.row.headers.insert(Upload::VERSIONED.to_owned(), String::new());
+        }
+        Ok(())
     }
 
     /// Plans the completion of an open upload.
@@ -298,10 +313,13 @@ impl Uploads {
         let began = plan.completion.stamp;
         for number in 0..TRIES {
             match self.carry_out(bucket, key, &plan, began, condition).await {
-                Ok(()) => return Ok((plan.completion.object, plan.pages)),
+                Ok(version) => return Ok((plan.completion.object, plan.pages, version)),
                 // Something newer stands there: with a later stamp the object takes its place, as a PUT would.
                 Err(Unfinished::Failed(StoreError::OutcomeUnknown)) if condition.is_none() => {
-                    plan = self.claim_again(plan).await.map_err(|_| StoreError::OutcomeUnknown)?;
+                    plan = self
+                        .claim_again(bucket, plan)
+                        .await
+                        .map_err(|_| StoreError::OutcomeUnknown)?;
                 }
                 // That the bucket is gone is said of all tries, other failures of the last alone.
                 Err(Unfinished::Failed(error)) if number == 0 || error == StoreError::NoSuchBucket => {
@@ -326,13 +344,23 @@ impl Uploads {
         plan: &Plan,
         began: Stamp,
         condition: &WriteCondition,
-    ) -> Result<(), Unfinished> {
+    ) -> Result<Option<VersionId>, Unfinished> {
         let (upload, completion) = (&plan.upload, &plan.completion);
+        let mut version = None;
         let written = async {
-            match self.write_claimed(bucket, key, completion, began, condition).await? {
-                Committed::Done(_) => Ok(upload.moved_to(UploadState::Completed(completion.clone()))),
-                Committed::Refused(current) => Err(Unfinished::Refused(current)),
+            if upload.row.is_versioned() {
+                match Box::pin(self.add_completed_version(bucket, key, completion, condition)).await? {
+                    Added::Version(id) => version = Some(id),
+                    Added::Refused(current) => return Err(Unfinished::Refused(current)),
+                }
+            } else {
+                match self.write_claimed(bucket, key, completion, began, condition).await? {
+                    Committed::Done(_) => {}
+                    Committed::Refused(current) => return Err(Unfinished::Refused(current)),
+                    Committed::Versioned => return Err(Unfinished::Failed(StoreError::OutcomeUnknown)),
+                }
             }
+            Ok(upload.moved_to(UploadState::Completed(completion.clone())))
         };
         let op = self.coordinator.fresh_op();
         match self
@@ -340,14 +368,15 @@ impl Uploads {
             .swap_when(&upload.target, op, u64::MAX, written)
             .await?
         {
-            Swapped::Written(_) => Ok(()),
+            Swapped::Written(_) => Ok(version),
             // Taken over, or given up, after it was written.
             Swapped::Refused(_) => Err(Unfinished::Failed(StoreError::OutcomeUnknown)),
         }
     }
 
     /// Renews a claim that is still this try's, with a later stamp.
-    async fn claim_again(&self, mut plan: Plan) -> Result<Plan, StoreError> {
+    async fn claim_again(&self, bucket: &BucketInfo, mut plan: Plan) -> Result<Plan, StoreError> {
+        self.note_versioning(bucket, &mut plan.upload).await?;
         (plan.completion.stamp, plan.completion.until) = self.claim_stamp(&mut plan.upload, plan.completion.stamp);
         let (op, state) = (
             self.coordinator.fresh_op(),
@@ -382,20 +411,27 @@ impl Uploads {
         self.committer.commit(commit).await?.finish()
     }
 
-    /// A repeat of a completed completion: the same answer, as long as its object is the current one.
+    /// A repeat of a completed completion: the same answer, as long as its object is the current one or, with
+    /// versioning, as long as its version exists.
     async fn answer_again(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: Completion,
     ) -> Result<Completed, StoreError> {
+        let is_versioned = self.buckets.versioning(bucket).await?.is_some();
+        if is_versioned && let Earlier::Stored(id) = self.earlier_tries(bucket, key, completion.object.version).await? {
+            return Ok((completion.object, Vec::new(), Some(id)));
+        }
         let found = self
             .coordinator
             .read(&BucketIndex::of(bucket).object(key), Fetch::Head)
             .await
             .map_err(read_failed)?;
         match found.accepted {
-            Some(accepted) if accepted.op == completion.op => Ok((completion.object, Vec::new())),
+            Some(accepted) if accepted.op == completion.op => {
+                Ok((completion.object, Vec::new(), is_versioned.then_some(VersionId::Null)))
+            }
             Some(_) | None => Err(StoreError::NoSuchUpload),
         }
     }

@@ -3,6 +3,7 @@
 pub(super) mod assembly;
 pub(super) mod complete;
 pub(super) mod idle;
+mod versioned;
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use futures_util::future::try_join;
 use trellis_s3api::access::owner_of;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
-use trellis_s3api::encryption::{AttributeKey, BodyKey, CustomerKey, is_authenticated};
+use trellis_s3api::encryption::{AttributeKey, BodyKey, CustomerKey, is_authenticated, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectKey, Timestamp};
 use trellis_s3api::store::multipart::{PartInfo, admit_part, encrypt_part};
@@ -19,7 +20,7 @@ use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
 use trellis_spec::block::Finding;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{
-    Address, Completion, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId,
+    Address, Base, Completion, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId,
 };
 use trellis_spec::stamp::Stamp;
 
@@ -31,13 +32,12 @@ use super::ids::{upload_id, upload_text};
 use super::index::BucketIndex;
 use super::ingest::{Ingested, Owner, ingest};
 use super::object::attributes::{self};
-use super::object::encrypted::upload_row;
 use super::object::envelope::{Envelopes, Sealing, open_checksums, part_stream};
 use super::parts::{StoredPart, newest, parts_between, stored_parts};
 use super::secrets::EncryptionKeys;
 use super::support::CoordinatorExt;
 use super::{read_failed, write_failed};
-use crate::cluster::{ClusterError, Coordinator, Swapped, Target};
+use crate::cluster::{ClusterError, Coordinator, Swapped, Target, extended_row};
 use crate::env::boxed;
 
 /// An upload's row and how it got there.
@@ -343,7 +343,14 @@ impl Uploads {
         // carried on. So the row is settled above every stamp under which the upload's object was ever proposed.
         let object = BucketIndex::of(bucket).object(key).address;
         let until = completion.until.max(upload.row.until);
-        match self.coordinator.inquire(&object, VersionId(upload.id.0), until).await {
+        let version = VersionId(upload.id.0);
+        if upload.row.is_versioned() {
+            let log = BucketIndex::of(bucket).versioned(key).attempt_log(version);
+            if self.outlive_log(&log, version, until).await? == Outlived::Written {
+                return Ok(Outlived::Written);
+            }
+        }
+        match self.coordinator.inquire(&object, version, until).await {
             Finding::Dead(_) => Ok(Outlived::Void),
             Finding::Alive(_) => Ok(Outlived::Written),
             Finding::Unreached => Err(StoreError::SlowDown),
@@ -363,6 +370,14 @@ impl Uploads {
             Ok(Swapped::Refused(_)) => Ok(None),
             Err(error) => Err(write_failed(error)),
         }
+    }
+}
+
+/// The row of an upload. Versions that do not support encryption cannot read the row of an encrypted one.
+fn upload_row(upload: Upload) -> Row {
+    match is_encrypted(&upload.headers) {
+        true => extended_row(Base::Upload(upload)),
+        false => Row::Upload(upload),
     }
 }
 

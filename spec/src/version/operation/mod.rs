@@ -205,7 +205,9 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                     let ballots = (ballot_of(accepted.as_ref()), ballot_of(null.as_ref()));
                     self.evidence.ballots.insert(ballots);
                     self.evidence.disagrees |= !agrees;
-                    self.evidence.null = null.or(self.evidence.null.take());
+                    // Only some replicas may have been asked for the inline body.
+                    let nulls = null.into_iter().chain(self.evidence.null.take());
+                    self.evidence.null = nulls.max_by_key(|null| null.content.is_whole());
                 }
                 reply
             }

@@ -62,6 +62,7 @@ fn event(asked: &Call, told: &Answer) -> Option<&'static str> {
         (_, Answer::Refused(Refusal::NotOwner(_))) => Some("a replica had no part in a partition"),
         (_, Answer::Refused(Refusal::Entering)) => Some("a replica did not know its floor yet"),
         (Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. }, _) => None,
+        (Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. }, _) => None,
         (Call::StoreBlock(_) | Call::ReferBlock(_), _) => None,
         (Call::Forget(_), Answer::Forgotten(0)) => Some("nothing could be forgotten"),
         (Call::FetchBlock(_) | Call::FetchWithin { .. } | Call::Pull { .. } | Call::PullReferences { .. }, _) => None,

@@ -120,6 +120,7 @@ impl Rows {
                 self.about_block(block, Ask::Pull)
             }
             Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,
+            Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
             Call::Digest(_) | Call::Leaves(_) | Call::Report(_) | Call::Forget(_) => None,
         }
     }
@@ -138,6 +139,7 @@ impl Rows {
             Answer::Row { reply, .. } => without_content(Said::of(&reply)),
             Answer::Scanned(_) | Answer::Summaries(_) | Answer::Deleted(_) | Answer::Pulled(_) => Said::Rows,
             Answer::Digest { .. } | Answer::Leaves(_) | Answer::References { .. } => Said::Rows,
+            Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => Said::Rows,
             Answer::Stored => Said::Kept,
             Answer::NeedData => Said::NeedData,
             Answer::Block | Answer::NoBlock => Said::Rows,
@@ -163,6 +165,7 @@ pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
     match envelope.call {
         Call::StoreBlock(reference) | Call::ReferBlock(reference) => Some(reference),
         Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => None,
+        Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
         Call::FetchBlock(_) | Call::Pull { .. } => None,
         Call::Digest(_) | Call::Leaves(_) | Call::PullReferences { .. } => None,
         Call::Report(_) | Call::Forget(_) | Call::FetchWithin { .. } => None,

@@ -3,7 +3,8 @@
 //! It walks, round after round and at a limited pace, over what this node has on disk, so that nothing need be remembered
 //! to find what is left to do. Three walks make a round:
 //!
-//! - *Rows.* The row of a part, or of a page of a manifest, whose version is dead becomes a tombstone ([`rows`]).
+//! - *Rows.* The row of a part, or of a page of a manifest, whose version is dead becomes a tombstone ([`rows`]). So does the
+//!   attempt log of a deleted version ([`attempt_logs`]).
 //! - *References.* A reference whose version is dead is dropped here. Every node asks for its own references: nothing
 //!   need be told to others, and a node that was away catches up by itself.
 //! - *Marks.* The data of a block that had no reference for `collect_grace_ms` are deleted.
@@ -16,6 +17,7 @@
 //! proposed is not over, and seldom one that this node's own row still names. A row that missed a deletion names it for
 //! long, so some of those are asked about too.
 
+mod attempt_logs;
 mod pace;
 mod rows;
 mod unread;

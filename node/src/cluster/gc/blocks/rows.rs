@@ -11,15 +11,16 @@ use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, NeededBy, Row, RowKey, VersionId, successor};
 use trellis_spec::trace::{FateStep, Record};
 
-use super::{Collector, STEP_ROWS};
+use super::{Collector, STEP_ROWS, Version};
 use crate::cluster::blocks::keeper::KeeperError;
 use crate::cluster::coordinator::place::Target;
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
 
 const ANNOTATIONS: &[u8] = b"a";
-/// The tables of parts, of pages and of annotations.
-const TABLES: [&[u8]; 3] = [b"p", b"m", ANNOTATIONS];
+const ATTEMPT_LOGS: &[u8] = b"l";
+/// The tables of attempt logs, parts, pages and annotations. The logs come first, because they can own the others.
+const TABLES: [&[u8]; 4] = [ATTEMPT_LOGS, b"p", b"m", ANNOTATIONS];
 /// Dead versions whose rows wait for their time; more have to wait until some of these are gone. Some megabytes.
 const WAITING_MAX: usize = 1 << 18;
 
@@ -57,10 +58,13 @@ impl Collector {
         let end = successor(table).expect("a table's letter is below 0xff");
         let mut from = table.to_vec();
         loop {
-            let range = replica
+            let mut range = replica
                 .cells()
                 .scan(epoch, &from, Some(&end), STEP_ROWS, max_bytes)?
                 .value;
+            if table == ATTEMPT_LOGS && !range.cells.is_empty() {
+                self.collect_attempt_logs(std::mem::take(&mut range.cells)).await?;
+            }
             for (key, cell) in range.cells {
                 let row = cell.accepted.as_ref().and_then(|accepted| accepted.content.live());
                 let Some(needed_by) = row.and_then(Row::needed_by) else {
@@ -113,12 +117,12 @@ impl Collector {
             },
         };
         if !self.known.contains_key(&version) {
-            let until = match needed_by {
-                NeededBy::Version { until, .. } => Some(until),
+            let owners = match needed_by {
+                NeededBy::Version { row, until, .. } => Some((vec![row], until)),
                 NeededBy::Upload(upload) => self.upload_is_over(&upload).await,
             };
-            match until {
-                Some(until) => self.find_out(std::iter::once((version.clone(), until))).await?,
+            match owners {
+                Some((owners, until)) => self.find_out_in_all(&version, owners, until).await?,
                 // Of an upload that nobody ended.
                 None => {
                     let dead = super::deleted_with_bucket(&self.coordinator, &version.0, version.1).await;
@@ -129,8 +133,26 @@ impl Collector {
         Ok(matches!(self.known.get(&version), Some(Some(_))).then_some(version.1))
     }
 
-    /// Until when the upload's object may have been proposed, if nobody proposes it any more.
-    async fn upload_is_over(&self, upload: &Address) -> Option<u64> {
+    /// Finds out whether `version` is dead in all `owners`, of which its own row is the last.
+    async fn find_out_in_all(
+        &mut self,
+        version: &Version,
+        owners: Vec<Address>,
+        until: u64,
+    ) -> Result<(), KeeperError> {
+        for owner in owners {
+            let owned = (owner, version.1);
+            self.find_out(std::iter::once((owned.clone(), until))).await?;
+            if !matches!(self.known.get(&owned), Some(Some(_))) {
+                self.known.insert(version.clone(), None);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The owners of the upload's object and until when it may have been proposed, if no completion proposes it any more.
+    async fn upload_is_over(&self, upload: &Address) -> Option<(Vec<Address>, u64)> {
         self.stroll(1).await;
         let found = self
             .coordinator
@@ -148,7 +170,7 @@ impl Collector {
             }));
         }
         match fate {
-            UploadFate::UpToObject(until) => Some(until),
+            UploadFate::UpToObject(until) => Some((row.owners(upload), until)),
             UploadFate::Kept => None,
         }
     }

@@ -107,7 +107,10 @@ impl<S: Scope> Syncing<'_, S> {
     fn on_answer(&self, protocol: &mut WatchedSync<'_>, round: u32, node: NodeId, answer: Answer) -> Step {
         match answer {
             Answer::Pulled(pulled) => protocol.on(SyncInput::Pulled(round, node, pulled)),
-            Answer::Row { reply, .. } => protocol.on(SyncInput::Reply(round, node, self.coordinator.observed(reply))),
+            Answer::Row { reply, .. } => {
+                self.coordinator.observe(&reply);
+                protocol.on(SyncInput::Reply(round, node, reply))
+            }
             Answer::Refused(_)
             | Answer::Scanned(_)
             | Answer::Summaries(_)
@@ -115,6 +118,7 @@ impl<S: Scope> Syncing<'_, S> {
             | Answer::Stored
             | Answer::NeedData => SyncStep::Wait,
             Answer::Block | Answer::NoBlock | Answer::References { .. } => SyncStep::Wait,
+            Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => SyncStep::Wait,
             Answer::Digest { .. } | Answer::Leaves(_) => SyncStep::Wait,
             Answer::Reported(_) | Answer::Forgotten(_) | Answer::Full | Answer::Failed => SyncStep::Wait,
         }

@@ -1,7 +1,10 @@
-//! The commit path: every write to the row of an object goes through [`Committer::commit`].
+//! The commit path: every write to the row of an object goes through [`Committer::commit`], and every new version of a
+//! versioned bucket through [`Committer::add_version`].
 //!
 //! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the event
 //! once the row is written. The write of the row is the moment at which the change takes effect.
+
+pub(super) mod version;
 
 use std::sync::Arc;
 
@@ -11,7 +14,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, ObjectKey};
 use trellis_spec::register::{Accepted, Content, OpId, WriteMode};
-use trellis_spec::row::{Condition, Guard, Match, Row, Swap};
+use trellis_spec::row::{Condition, Guard, Match, ObjectChange, Row, Swap};
 use trellis_spec::stamp::{Incarnation, Stamp};
 
 use super::buckets::Buckets;
@@ -21,6 +24,7 @@ use super::events::Notifier;
 use super::index::BucketIndex;
 use super::intents::Permit;
 use super::secrets::EncryptionKeys;
+use super::versions::Versions;
 use super::write_failed;
 use crate::cluster::{ClusterError, Coordinator, Swapped, Target};
 use crate::env::boxed;
@@ -33,6 +37,7 @@ pub(super) struct Committer {
     pub(super) encryption_keys: Arc<EncryptionKeys>,
     pub(super) etags: Arc<EtagKey>,
     pub(super) notifier: Arc<Notifier>,
+    pub(super) versions: Arc<Versions>,
 }
 
 /// A change to the row of an object.
@@ -65,6 +70,8 @@ pub(super) enum Committed {
     Done(Option<Accepted<Row>>),
     /// The condition failed on an object with this ETag, or on a missing object.
     Refused(Option<Etag>),
+    /// The gates rejected the write, because versioning has been enabled.
+    Versioned,
 }
 
 /// The result of a proposal, with its event notification unless the row was written.
@@ -78,7 +85,7 @@ pub(super) struct Outcome {
 impl Outcome {
     /// Returns the result, and discards the event of a rejected commit.
     pub(super) fn finish(self) -> Result<Committed, StoreError> {
-        if matches!(self.result, Ok(Committed::Refused(_))) {
+        if matches!(self.result, Ok(Committed::Refused(_) | Committed::Versioned)) {
             self.event.not_made();
         }
         self.result
@@ -145,6 +152,14 @@ impl Committer {
         Ok(Outcome { result, event })
     }
 
+    /// A client's condition as a condition on a version; `None` if there is none.
+    pub(super) fn version_condition(&self, wanted: &WriteCondition) -> Option<ObjectChange> {
+        (!wanted.is_none()).then(|| ObjectChange {
+            condition: condition(&self.etags, wanted),
+            ..ObjectChange::default()
+        })
+    }
+
     /// Retries a write that a closed gate rejected if the bucket turns out to be in use. `incarnation` is the coordinator's at
     /// the start of the commit, and no attempt has a stamp below `first`.
     async fn write_request(
@@ -174,6 +189,9 @@ impl Committer {
                         return Err(StoreError::OutcomeUnknown);
                     }
                     BehindGate::Gone => return Err(self.buckets.gone_with(commit.bucket, target, first).await),
+                    BehindGate::Open if self.buckets.versioning(commit.bucket).await?.is_some() => {
+                        return Ok((Committed::Versioned, None));
+                    }
                     // A conditional write that may have proposed is not evaluated again.
                     BehindGate::Open if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
                     BehindGate::Open if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {

@@ -1,0 +1,170 @@
+//! Listings of a versioned bucket ([`trellis_spec::version::page`]).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use trellis_spec::gate::Gate;
+use trellis_spec::listing::{Counted, Listing, ListingStep};
+use trellis_spec::peer::{Answer, Call, KeyRange};
+use trellis_spec::quorum::{ReplicaSets, Verdict, Vote};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Placement, RowKey, Summary, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::Listed;
+use trellis_spec::version::page::{KeyListing, merge_versions, suspect_disagreeing};
+
+use super::Coordinator;
+use super::operations::ClusterError;
+use super::poll::Told;
+use super::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
+use crate::cluster::replica::summary::summarize;
+use crate::cluster::replica::versions::convert::map_version;
+use crate::env::boxed;
+use crate::env::seeded::NodeRules;
+use crate::link::Lane;
+
+/// The number of keys that a listing reconciles concurrently.
+const RECONCILE_CONCURRENCY: usize = 32;
+
+/// A page of keys.
+pub(crate) struct KeyPage<T> {
+    /// The keys, in order.
+    pub(crate) keys: Vec<(RowKey, T)>,
+    /// The first key that was not examined; `None` at the end of the range.
+    pub(crate) bound: Option<RowKey>,
+    /// The gate, as the replicas reported it.
+    pub(crate) gate: Gate,
+}
+
+impl Coordinator {
+    /// The current object of each key in a page of the range; `None` if the key has been deleted.
+    #[boxed]
+    pub(crate) async fn list_current(&self, range: &KeyRange) -> Result<KeyPage<Option<Summary>>, ClusterError> {
+        let page_in = |answer| {
+            if let Answer::Current(page) = answer {
+                Some(page)
+            } else {
+                None
+            }
+        };
+        let (sets, pages) = self.gather(range, Call::ListCurrent(range.clone()), page_in).await?;
+        let mut listing = Listing::<RowKey, Summary, NodeRules>::new(sets, Counted::All);
+        let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
+        for (node, page) in pages {
+            if step == ListingStep::Wait {
+                gate = gate.combined(page.scanned.gate.gate);
+                disagreeing.extend(page.disagreeing);
+                step = listing.on_scanned(node, page.scanned);
+            }
+        }
+        let ListingStep::Done(mut page) = step else {
+            return Err(ClusterError::Unreached);
+        };
+        suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
+
+        let reads = stream::iter(page.suspects).map(|key| async move {
+            let object = match self.run_in(range, &key, KeyCommand::Get(Fetch::Head)).await? {
+                KeyOutcome::Found(Some(version)) => version.body.object().map(summarize),
+                _ => None,
+            };
+            Ok::<_, ClusterError>((key, object))
+        });
+        let reread: Vec<_> = reads.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;
+        let rows = page.rows.into_iter().map(|(key, held)| match held.content {
+            Content::Value(summary) => (key, Some(summary)),
+            Content::Tombstone => (key, None),
+        });
+        let keys: std::collections::BTreeMap<_, _> = rows.chain(reread).collect();
+        let (keys, bound) = (keys.into_iter().collect(), page.bound);
+        Ok(KeyPage { keys, bound, gate })
+    }
+
+    /// The versions of each key in a page of the range. For its first key, only versions below `below` are listed. The page ends
+    /// with the first key whose listing has a bound.
+    #[boxed]
+    pub(crate) async fn list_versions(
+        &self,
+        range: &KeyRange,
+        below: Option<Stamp>,
+    ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
+        let call = Call::ListVersions {
+            range: range.clone(),
+            below,
+        };
+        let page_in = |answer| {
+            let Answer::Versions { page, gate } = answer else {
+                return None;
+            };
+            Some((page, gate))
+        };
+        let (_, pages) = self.gather(range, call, page_in).await?;
+        let gate = pages.values().fold(Gate::Open, |all, (_, gate)| all.combined(*gate));
+        let pages = pages.into_values().map(|(page, _)| page).collect();
+        let (keys, bound) = merge_versions::<_, NodeRules>(pages, (&range.from, below), range.limit);
+
+        let listings = stream::iter(keys).map(|KeyListing { key, window, listed }| async move {
+            if let Some(listed) = listed {
+                return Ok((key, listed));
+            }
+            let KeyOutcome::Listed(listed) = self.run_in(range, &key, KeyCommand::List(window)).await? else {
+                return Err(ClusterError::Unreached);
+            };
+            let versions = listed.versions.into_iter();
+            let listed = Listed {
+                versions: versions
+                    .map(|version| map_version(version, |object| summarize(&object)))
+                    .collect(),
+                current: listed.current,
+                bound: listed.bound,
+            };
+            Ok((key, listed))
+        });
+        let mut keys: Vec<_> = listings.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;
+        keys.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        if let Some(cut) = keys.iter().position(|(_, listed)| listed.bound.is_some()) {
+            keys.truncate(cut + 1);
+        }
+        Ok(KeyPage { keys, bound, gate })
+    }
+
+    async fn run_in(&self, range: &KeyRange, key: &[u8], command: KeyCommand) -> Result<KeyOutcome, ClusterError> {
+        let (bucket, shard, key, gate) = (range.bucket, range.shard, key.to_vec(), range.gate);
+        let key = VersionedKey { bucket, shard, key };
+        self.run_key(&KeyTarget { key, gate }, command, KeyOptions::default())
+            .await
+            .outcome
+    }
+
+    /// The pages of a quorum, all under one view.
+    async fn gather<T>(
+        &self,
+        range: &KeyRange,
+        call: Call,
+        page_in: impl Fn(Answer) -> Option<T>,
+    ) -> Result<(ReplicaSets, Told<T>), ClusterError> {
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let mut place = self.place(&Placement::Index(range.bucket, range.shard));
+        loop {
+            let is_quorum = |pages: &Told<T>| {
+                let vote = |node| {
+                    if pages.contains_key(&node) {
+                        Vote::Yes
+                    } else {
+                        Vote::Open
+                    }
+                };
+                place.sets.verdict(vote) == Verdict::Reached
+            };
+            let calls = place.sets.members().into_iter().map(|node| (node, call.clone()));
+            let is_enough = |pages: &Told<T>| is_quorum(pages) || self.moved(&place).is_some();
+            let pages = self
+                .poll(&place, Lane::Control, calls, limit, &page_in, is_enough)
+                .await;
+            if is_quorum(&pages) {
+                return Ok((place.sets, pages));
+            }
+            place = self.moved(&place).ok_or(ClusterError::Unreached)?;
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Drives an [`Operation`] of the versioning protocol on one key.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::register::{Audience, Fetch, OpId, Request as RowRequest};
+use trellis_spec::row::{Object, ObjectChange, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step};
+
+use super::attempt_log::AttemptLogs;
+use super::operations::ClusterError;
+use super::place::{Place, Spread};
+use super::retry::Tries;
+use super::trouble::{Trouble, proposes};
+use super::{Contention, Coordinator, Heard};
+use crate::cluster::replica::Payload;
+use crate::env::seeded::NodeRules;
+use crate::env::{Boxed, boxed};
+use crate::link::Lane;
+
+/// An operation on a key of a versioned bucket.
+pub(crate) type KeyCommand = version::Command<Object, ObjectChange>;
+/// Its result.
+pub(crate) type KeyOutcome = version::Outcome<Object>;
+
+/// A key of a versioned bucket, and the bucket's gate as this node knows it.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyTarget {
+    pub(crate) key: VersionedKey,
+    pub(crate) gate: GateState,
+}
+
+/// How an operation is run.
+pub(crate) struct KeyOptions<'a> {
+    /// The operation ID of a write.
+    pub(crate) op: OpId,
+    /// The operation uses no later stamp.
+    pub(crate) until_us: u64,
+    /// Whether every replica must take part, rather than a quorum.
+    pub(crate) needs_all_replicas: bool,
+    /// The logs that must contain each creation stamp before it is used.
+    pub(crate) logs: Option<&'a mut AttemptLogs>,
+}
+
+impl Default for KeyOptions<'_> {
+    fn default() -> Self {
+        KeyOptions {
+            op: OpId::default(),
+            until_us: u64::MAX,
+            needs_all_replicas: false,
+            logs: None,
+        }
+    }
+}
+
+/// The end of an operation.
+pub(crate) struct KeyResult {
+    /// Never `Gated`, `Unknown` or `Unavailable`, which are errors.
+    pub(crate) outcome: Result<KeyOutcome, ClusterError>,
+    /// The gate, as the replicas reported it.
+    pub(crate) gate: Gate,
+    /// The last stamp that the operation used.
+    pub(crate) stamp: Stamp,
+    /// The attempts of a PUT that were abandoned, and should be retracted.
+    pub(crate) rejected: Vec<Stamp>,
+}
+
+/// The state of the driver.
+struct Driver<'a> {
+    coordinator: &'a Coordinator,
+    target: &'a KeyTarget,
+    options: KeyOptions<'a>,
+    operation: Operation<Object, ObjectChange, NodeRules>,
+    place: Place,
+    contention: Contention,
+    calls: FuturesUnordered<Boxed<'static, Heard>>,
+    trouble: Trouble,
+    stamp: Stamp,
+    /// Why a stamp could not be supplied.
+    failure: Option<ClusterError>,
+}
+
+impl Coordinator {
+    /// Runs an operation to its end.
+    #[boxed]
+    pub(crate) async fn run_key<'a>(
+        &'a self,
+        target: &'a KeyTarget,
+        command: KeyCommand,
+        options: KeyOptions<'a>,
+    ) -> KeyResult {
+        let (is_write, contended_row) = effect(&command);
+        let failed = |error| KeyResult {
+            outcome: Err(error),
+            gate: Gate::Open,
+            stamp: Stamp::ZERO,
+            rejected: Vec::new(),
+        };
+        if is_write && let Err(error) = self.check_clock() {
+            return failed(error);
+        }
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let _turn = match contended_row {
+            Some(row) => match self.env.timeout(limit, self.turns.take(&target.key.row(row).key)).await {
+                Ok(turn) => Some(turn),
+                Err(_) => return failed(ClusterError::Unreached),
+            },
+            None => None,
+        };
+        let mut place = self.place(&target.key.placement());
+        if options.needs_all_replicas {
+            place = self.place_of(place.partition, Spread::Everybody);
+        }
+        let driver = Driver {
+            coordinator: self,
+            target,
+            operation: Operation::new(command, place.sets.clone(), options.op, options.until_us),
+            options,
+            place,
+            contention: match is_write && contended_row.is_none() {
+                true => Contention::Unlikely,
+                false => Contention::Expected,
+            },
+            calls: FuturesUnordered::new(),
+            trouble: Trouble::default(),
+            stamp: Stamp::ZERO,
+            failure: None,
+        };
+        driver.run().await
+    }
+}
+
+/// Whether a command changes the key on behalf of a client, and the row on which it runs a compare-and-swap.
+fn effect(command: &KeyCommand) -> (bool, Option<RowId>) {
+    match command {
+        KeyCommand::Put(_) | KeyCommand::PutNull(_) => (true, None),
+        KeyCommand::PutIf(..) | KeyCommand::PutNullIf(..) => (true, Some(RowId::Current)),
+        KeyCommand::DeleteVersion(id, _)
+        | KeyCommand::DeleteVersionIf(id, ..)
+        | KeyCommand::ChangeLock(id, _)
+        | KeyCommand::Amend(id, _) => (true, Some(RowId::Version(*id))),
+        KeyCommand::Get(_)
+        | KeyCommand::GetVersion(..)
+        | KeyCommand::List(_)
+        | KeyCommand::Reconcile
+        | KeyCommand::Retract(_) => (false, None),
+    }
+}
+
+impl Driver<'_> {
+    async fn run(mut self) -> KeyResult {
+        let coordinator = self.coordinator;
+        let mut deadline = coordinator.deadline();
+        let mut timeout = coordinator.patience(&self.place);
+        let mut tries = Tries::new(coordinator.env.clock.monotonic());
+        let mut step = self.supply_stamp(Stamp::ZERO, true, Input::Start).await;
+        let outcome = loop {
+            step = match step {
+                Step::Done(outcome) => break outcome,
+                Step::Send {
+                    round,
+                    audience,
+                    request,
+                } => {
+                    timeout = coordinator.patience(&self.place);
+                    self.send(round, audience, &request);
+                    Step::Wait
+                }
+                Step::NeedStamp {
+                    above,
+                    is_retry,
+                    is_creation,
+                } => {
+                    if is_retry {
+                        coordinator.pause(&mut tries, self.contention).await;
+                    }
+                    self.supply_stamp(above, is_creation, Input::Stamp).await
+                }
+                // The deadline comes first, so that a key that is reconciled again and again cannot postpone it.
+                Step::Wait => tokio::select! {
+                    biased;
+                    () = &mut deadline => self.operation.on(Input::Deadline),
+                    Some(heard) = self.calls.next() => self.on_answer(heard),
+                    () = &mut timeout => {
+                        timeout = coordinator.patience(&self.place);
+                        let is_hopeless = self.trouble.is_hopeless(&self.place.sets);
+                        self.operation.on(if is_hopeless { Input::Deadline } else { Input::Timeout })
+                    }
+                },
+            };
+        };
+        self.finish(outcome)
+    }
+
+    async fn supply_stamp(
+        &mut self,
+        above: Stamp,
+        is_creation: bool,
+        input: fn(Stamp) -> Input<Object>,
+    ) -> Step<Object> {
+        let above = above.max(self.stamp);
+        let stamp = match self.options.logs.as_mut().filter(|_| is_creation) {
+            Some(logs) => logs.next_stamp(self.coordinator, self.target, above).await,
+            None => Ok(self.coordinator.stamp(above)),
+        };
+        match stamp {
+            Ok(stamp) if stamp.time <= self.options.until_us => {
+                self.stamp = stamp;
+                self.operation.on(input(stamp))
+            }
+            failed => {
+                self.failure = Some(failed.err().unwrap_or(ClusterError::Unreached));
+                self.operation.on(Input::Deadline)
+            }
+        }
+    }
+
+    fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
+        let coordinator = self.coordinator;
+        let is_proposal = matches!(request, Request::Row(_, request) if proposes(request));
+        self.trouble.next_round(round, is_proposal);
+        let (nodes, with_body) = coordinator.recipients(&self.place, audience);
+        for (rank, node) in nodes.into_iter().enumerate() {
+            let request = match request {
+                Request::Row(row, RowRequest::Read(Fetch::Full)) if rank >= with_body => {
+                    Request::Row(*row, RowRequest::Read(Fetch::Head))
+                }
+                Request::Row(..) | Request::Scan(_) => request.clone(),
+            };
+            let (key, gate) = (self.target.key.clone(), self.target.gate);
+            let envelope = self.place.envelope(Call::Key { key, gate, request });
+            let answered = coordinator.call(node, Lane::Control, envelope, Payload::Nothing);
+            self.calls
+                .push(Box::pin(async move { (round, node, answered.await.0) }));
+        }
+    }
+
+    fn on_answer(&mut self, (round, node, answer): Heard) -> Step<Object> {
+        if let Answer::Refused(_) = answer
+            && let Some(moved) = self.coordinator.moved(&self.place)
+        {
+            self.place = moved;
+            return self.operation.on(Input::View(self.place.sets.clone()));
+        }
+        let is_reply = self.trouble.note(round, node, &answer);
+        match answer {
+            Answer::Key { response, .. } if is_reply => {
+                if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
+                    self.coordinator.observe(reply);
+                }
+                self.operation.on(Input::Response(round, node, response))
+            }
+            _ if self.trouble.is_over(&self.place.sets) => self.operation.on(Input::Deadline),
+            _ => Step::Wait,
+        }
+    }
+
+    fn finish(self, outcome: KeyOutcome) -> KeyResult {
+        let (is_gated, has_proposed) = (self.trouble.is_gated, self.trouble.has_proposed());
+        let ended = self.coordinator.end(outcome, self.trouble, &self.place, self.calls);
+        let outcome = match ended.outcome {
+            KeyOutcome::Gated => Err(ClusterError::Gated),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if ended.full => Err(ClusterError::Full),
+            KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(ClusterError::Unreached)),
+            outcome => Ok(outcome),
+        };
+        KeyResult {
+            outcome,
+            gate: ended.gate,
+            stamp: self.stamp,
+            rejected: self.operation.rejected_attempts().to_vec(),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Removes the [attempt logs](trellis_spec::version::attempts) of deleted versions, which releases their blocks.
+
+use futures_util::{StreamExt, stream};
+use trellis_spec::register::{Accepted, Cell};
+use trellis_spec::row::{Address, Row, RowKey, VersionedKey};
+use trellis_spec::version::attempts::AttemptLog;
+
+use super::{AT_A_TIME, Collector, DOUBT, deleted_with_bucket, has_passed};
+use crate::cluster::blocks::keeper::KeeperError;
+use crate::cluster::coordinator::attempt_log::Examined;
+use crate::cluster::coordinator::{Contention, Coordinator};
+use crate::env::seeded::NodeRules;
+
+impl Collector {
+    /// Examines those of these local rows that may be logs without a live version.
+    pub(super) async fn collect_attempt_logs(&mut self, rows: Vec<(RowKey, Cell<Row>)>) -> Result<(), KeeperError> {
+        let mut candidates = Vec::new();
+        for (row, cell) in rows {
+            // Every index has a single shard.
+            let (Some(key), Some(held)) = (VersionedKey::of_attempt_log(&row, 0), cell.accepted) else {
+                continue;
+            };
+            let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+                continue;
+            };
+            let address = key.attempt_log(log.object);
+            if self.may_be_unused(&address, log)? {
+                candidates.push((address, held));
+            }
+        }
+        let (count, coordinator) = (candidates.len() as u64, &*self.coordinator);
+        let removals = stream::iter(candidates).map(|(address, held)| remove_if_unused(coordinator, address, held));
+        let removals = removals.buffer_unordered(AT_A_TIME);
+        let removed = removals.fold(0, async |sum, removed| sum + u64::from(removed)).await;
+        self.collected.rows += removed;
+        self.rest(removed).await;
+        self.stroll(count - removed).await;
+        Ok(())
+    }
+
+    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some other logs
+    /// are examined as well.
+    fn may_be_unused(&self, address: &Address, log: &AttemptLog) -> Result<bool, KeeperError> {
+        let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
+        let inquiries = log.inquiries::<NodeRules>(address);
+        let is_finished = |until: u64| has_passed(&self.coordinator, until.saturating_add(deadline_us));
+        if !inquiries.iter().all(|inquiry| is_finished(inquiry.until)) {
+            return Ok(false);
+        }
+        for inquiry in inquiries.into_iter().rev() {
+            if self.names_here(&(inquiry.row, log.object))? {
+                return Ok(self.coordinator.env.random_u64().is_multiple_of(DOUBT));
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// `held` is the local copy of the log. If it is stale, the removal's guard fails.
+async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Accepted<Row>) -> bool {
+    let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+        return false;
+    };
+    let proofs = match coordinator.examine_attempts(&address, log, Contention::GivesWay).await {
+        Examined::Stored(_) => return false,
+        Examined::Dead(proofs) => proofs,
+        // The version rows of a deleted bucket may never be decided.
+        Examined::Undecided => {
+            let mut proofs = Vec::new();
+            for inquiry in log.inquiries::<NodeRules>(&address) {
+                match deleted_with_bucket(coordinator, &inquiry.row, log.object).await {
+                    Some(proof) => proofs.push(proof),
+                    None => return false,
+                }
+            }
+            proofs
+        }
+    };
+    coordinator.remove_attempt_log(&address, &held, &proofs).await
+}

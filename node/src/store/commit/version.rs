@@ -1,0 +1,166 @@
+//! The commit of a new version or delete marker in a versioned bucket.
+
+use futures_util::future::join_all;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{Etag, ObjectKey};
+use trellis_spec::register::{Content, OpId};
+use trellis_spec::row::{self, Object, ObjectChange, Row};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Body, NewVersion, VersionId};
+
+use super::Committer;
+use crate::cluster::{AttemptLogs, ClusterError, KeyCommand, KeyOptions, KeyOutcome, KeyTarget, LogUse};
+use crate::env::boxed;
+use crate::store::buckets::gate::BehindGate;
+use crate::store::cause::ChangeCause;
+use crate::store::index::BucketIndex;
+use crate::store::versions::convert::{client_id, take_lock};
+use crate::store::versions::{GATE_TRIES, target, unexpected};
+use crate::store::write_failed;
+
+/// A new current version of a key.
+pub(in crate::store) struct VersionCommit<'a> {
+    pub(in crate::store) bucket: &'a BucketInfo,
+    pub(in crate::store) key: &'a ObjectKey,
+    pub(in crate::store) op: OpId,
+    /// The object, with the requested lock in its headers; `None` for a delete marker.
+    pub(in crate::store) object: Option<Object>,
+    pub(in crate::store) cause: ChangeCause,
+    /// The condition on the current version.
+    pub(in crate::store) condition: Option<ObjectChange>,
+    /// The attempt logs that own the object's blocks and annotations.
+    pub(in crate::store) logs: Vec<(row::VersionId, LogUse)>,
+    /// The deadline of the references to those logs.
+    pub(in crate::store) until_us: u64,
+}
+
+/// The decision on a [`VersionCommit`].
+pub(in crate::store) enum Added {
+    Version(VersionId),
+    /// The condition failed on an object with this ETag, or on a missing object.
+    Refused(Option<Etag>),
+}
+
+impl Committer {
+    /// Adds a version or, while versioning is suspended, replaces the null version.
+    #[boxed]
+    pub(in crate::store) async fn add_version<'a>(
+        &'a self,
+        mut commit: VersionCommit<'a>,
+    ) -> Result<Added, StoreError> {
+        let (bucket, key) = (commit.bucket, commit.key);
+        self.coordinator.note_operation();
+        let lock = commit.object.as_mut().map(|object| take_lock(&mut object.headers));
+        let id = commit.object.as_ref().map(|object| object.version).unwrap_or_default();
+        let content = commit
+            .object
+            .take()
+            .map_or(Content::Tombstone, |object| Content::Value(Row::Object(object)));
+
+        let log = || BucketIndex::of(bucket).versioned(key).attempt_log(id);
+        let permit = self.encryption_keys.permit(log, &content, commit.until_us).await?;
+        // The deletion of an encryption key finds the attempts of a write in its log.
+        if permit.has_intent() && commit.logs.iter().all(|(object, _)| *object != id) {
+            commit.logs.push((id, LogUse::New));
+        }
+        let logs = AttemptLogs::new(std::mem::take(&mut commit.logs), permit.until_us);
+        let event = self
+            .notifier
+            .record(bucket, key, commit.op, &content, commit.cause)
+            .await?;
+
+        let body = match content {
+            Content::Value(Row::Object(object)) => Body::Object(object),
+            Content::Value(_) | Content::Tombstone => Body::DeleteMarker,
+        };
+        let new = NewVersion {
+            lock: lock.unwrap_or_default(),
+            ..NewVersion::unlocked(body)
+        };
+        let decided = self.propose_version(&commit, new, logs).await;
+        permit.finish(&decided);
+        let (added, stamp) = decided?;
+        match added {
+            Added::Version(id) => event.for_version(client_id(id)).made(stamp),
+            Added::Refused(_) => event.not_made(),
+        }
+        Ok(added)
+    }
+
+    /// Retries a write that a gate rejected if the bucket turns out to be in use. Also returns the version's stamp.
+    async fn propose_version(
+        &self,
+        commit: &VersionCommit<'_>,
+        mut new: NewVersion<Object>,
+        mut logs: Option<AttemptLogs>,
+    ) -> Result<(Added, Stamp), StoreError> {
+        let VersionCommit { bucket, key, op, .. } = *commit;
+        for number in 0..GATE_TRIES {
+            let state = self.versions.state(bucket).await?;
+            let (target, is_null) = (target(bucket, key, state), state.is_suspended());
+            new.default_retention = state.default_retention;
+            let command = match (commit.condition.clone(), is_null) {
+                (None, false) => KeyCommand::Put(new.clone()),
+                (None, true) => KeyCommand::PutNull(new.clone()),
+                (Some(condition), false) => KeyCommand::PutIf(new.clone(), condition),
+                (Some(condition), true) => KeyCommand::PutNullIf(new.clone(), condition),
+            };
+            logs.iter_mut().for_each(|logs| logs.start(is_null));
+            let options = KeyOptions {
+                op,
+                logs: logs.as_mut(),
+                ..KeyOptions::default()
+            };
+            let mut result = self.coordinator.run_key(&target, command, options).await;
+            if result.outcome == Err(ClusterError::Gated) && commit.condition.is_none() && !is_null {
+                result.rejected.push(result.stamp);
+            }
+            if !result.rejected.is_empty() && matches!(result.outcome, Ok(_) | Err(ClusterError::Gated)) {
+                Box::pin(self.retract(&target, &result.rejected)).await;
+            }
+            match result.outcome {
+                Ok(KeyOutcome::Written(stamp)) => {
+                    let id = if is_null {
+                        VersionId::Null
+                    } else {
+                        VersionId::Stamped(stamp)
+                    };
+                    return Ok((Added::Version(id), stamp));
+                }
+                Ok(KeyOutcome::PreconditionFailed(current)) => {
+                    self.buckets.check_gate(bucket, result.gate).await?;
+                    let object = current.as_ref().and_then(|current| current.body.object());
+                    let etag = object.map(|object| self.etags.decrypt(&object.etag));
+                    return Ok((Added::Refused(etag), result.stamp));
+                }
+                Ok(_) => return Err(unexpected()),
+                Err(ClusterError::Gated) => match Box::pin(self.buckets.look_behind_gate(bucket)).await? {
+                    BehindGate::Gone => return Err(self.buckets.kept_out(bucket).await),
+                    // A conditional write that may have proposed is not evaluated again.
+                    BehindGate::Open if commit.condition.is_some() => return Err(StoreError::ConditionalConflict),
+                    BehindGate::Open => {}
+                },
+                Err(ClusterError::Unknown) if commit.condition.is_some() => {
+                    return Err(StoreError::ConditionalConflict);
+                }
+                // An earlier try may have left a version on a minority.
+                Err(_) if number > 0 => return Err(StoreError::OutcomeUnknown),
+                Err(ClusterError::Unreached) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
+                    return Err(StoreError::NoSuchVersion);
+                }
+                Err(error) => return Err(write_failed(error)),
+            }
+        }
+        Err(StoreError::OutcomeUnknown)
+    }
+
+    /// Discards rejected attempts before the client gets its response, so that its next listing does not find them.
+    async fn retract(&self, target: &KeyTarget, attempts: &[Stamp]) {
+        let retract = |stamp: &Stamp| {
+            self.coordinator
+                .run_key(target, KeyCommand::Retract(*stamp), KeyOptions::default())
+        };
+        join_all(attempts.iter().map(retract)).await;
+    }
+}

@@ -1,0 +1,137 @@
+//! Changes the headers or the lock of an existing version.
+
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectInfo;
+use trellis_s3api::object::lock::LockChange;
+use trellis_spec::gate::null_lock_needs_all_replicas;
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Object, ObjectChange, Row};
+use trellis_spec::version::lock::Lock;
+use trellis_spec::version::{Body, Condition, VersionId};
+
+use super::Objects;
+use super::locate::{Addressed, Located};
+use crate::cluster::{KeyCommand, KeyOptions, KeyOutcome};
+use crate::env::boxed;
+use crate::env::seeded::NodeRules;
+use crate::store::cause::ChangeCause;
+use crate::store::support::CoordinatorExt;
+use crate::store::versions::convert::{delete_marker, is_delete_marker, stored_change};
+use crate::store::versions::unexpected;
+
+impl Objects {
+    /// Changes headers of the version `id`, which held `object` when it was read. Returns `None` if the change's condition fails.
+    #[boxed]
+    pub(in crate::store) async fn amend<'a>(
+        &'a self,
+        at: Addressed<'a>,
+        (id, object): (VersionId, &Object),
+        change: ObjectChange,
+        cause: ChangeCause,
+    ) -> Result<Option<Located>, StoreError> {
+        let (Addressed { bucket, key, .. }, op) = (at, self.coordinator.fresh_op());
+        let event = self
+            .notifier
+            .record_version(bucket, key, id, op, change.amend(object), cause)
+            .await?;
+        let command = KeyCommand::Amend(id, change);
+        let (outcome, stamp) = self
+            .versions
+            .run_with(bucket, key, command, KeyOptions::default)
+            .await?;
+        let KeyOutcome::Amended(amended) = outcome else {
+            event.not_made();
+            return match outcome {
+                KeyOutcome::PreconditionFailed(Some(marker)) if is_delete_marker(&marker) => {
+                    Err(delete_marker(&marker))
+                }
+                KeyOutcome::PreconditionFailed(_) => Ok(None),
+                KeyOutcome::NoSuchVersion => Err(at.missing()),
+                _ => Err(unexpected()),
+            };
+        };
+        event.made(stamp);
+        self.versions.reconcile_later(bucket, key).await;
+        let version = Some((amended.id, amended.lock));
+        match amended.body {
+            Body::Object(object) => Ok(Some(Located { object, version })),
+            Body::DeleteMarker => Err(unexpected()),
+        }
+    }
+
+    /// Changes the retention or the legal hold of a version.
+    #[boxed]
+    pub(in crate::store) async fn change_lock<'a>(
+        &'a self,
+        at: Addressed<'a>,
+        change: LockChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        let Addressed { bucket, key, .. } = at;
+        self.coordinator.note_operation();
+        let has_object_lock = self
+            .buckets
+            .versioning(bucket)
+            .await?
+            .is_some_and(|state| state.has_object_lock);
+        if !has_object_lock {
+            return Err(StoreError::InvalidRequest(
+                "Bucket is missing Object Lock Configuration".to_owned(),
+            ));
+        }
+        let located = self.locate(at, Fetch::Head).await?;
+        let (id, lock) = located.version.ok_or_else(unexpected)?;
+        if id == VersionId::Null && lock == Lock::default() {
+            self.prepare_null_lock(at).await?;
+        }
+
+        // The intent keeps a lock from being placed while the version's encryption key is being deleted.
+        let content = Content::Value(Row::Object(located.object.clone()));
+        let permit = self
+            .encryption_keys
+            .permit(|| located.row(at), &content, u64::MAX)
+            .await?;
+        let (op, cause) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change));
+        let event = self
+            .notifier
+            .record_version(bucket, key, id, op, Some(located.object), cause)
+            .await?;
+        let until_us = permit.until_us;
+        let options = || KeyOptions {
+            until_us,
+            ..KeyOptions::default()
+        };
+        let command = KeyCommand::ChangeLock(id, stored_change(change));
+        let changed = self.versions.run_with(bucket, key, command, options).await;
+        permit.finish(&changed);
+        let (outcome, stamp) = changed?;
+        if outcome != KeyOutcome::Completed {
+            event.not_made();
+            return Err(match outcome {
+                KeyOutcome::Denied(_) => StoreError::ObjectLocked,
+                KeyOutcome::NoSuchVersion => at.missing(),
+                _ => unexpected(),
+            });
+        }
+        event.made(stamp);
+        self.versions.reconcile_later(bucket, key).await;
+        self.head(Addressed { id: Some(id), ..at }).await
+    }
+
+    /// Ensures that no write from before versioning was enabled can still replace the null version.
+    async fn prepare_null_lock(&self, at: Addressed<'_>) -> Result<(), StoreError> {
+        let options = || KeyOptions {
+            needs_all_replicas: null_lock_needs_all_replicas::<NodeRules>(),
+            ..KeyOptions::default()
+        };
+        match self
+            .versions
+            .run_with(at.bucket, at.key, KeyCommand::Reconcile, options)
+            .await
+        {
+            Err(StoreError::Unavailable(_)) => Err(StoreError::Unavailable(
+                "the first lock on a null version requires all its replicas, and one did not respond".to_owned(),
+            )),
+            reconciled => reconciled.map(drop),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Finds the version of an object that a request addresses, in a bucket with or without versioning.
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::store::versions::ObjectVersion;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Object};
+use trellis_spec::version::lock::Lock;
+use trellis_spec::version::{Body, VersionId};
+
+use super::{Objects, live_object};
+use crate::env::seeded::NodeRules;
+use crate::store::index::BucketIndex;
+use crate::store::read_failed;
+use crate::store::versions::convert::{delete_marker, describe_version, stored_id};
+
+/// The version that a request addresses.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Addressed<'a> {
+    pub(in crate::store) bucket: &'a BucketInfo,
+    pub(in crate::store) key: &'a ObjectKey,
+    /// `None` addresses the current version.
+    pub(in crate::store) id: Option<VersionId>,
+}
+
+impl<'a> Addressed<'a> {
+    pub(in crate::store) fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
+        Addressed { bucket, key, id: None }
+    }
+
+    pub(in crate::store) fn version(bucket: &'a BucketInfo, object: ObjectVersion<'a>) -> Result<Self, StoreError> {
+        let (key, id) = (object.key, Some(stored_id(object.version)?));
+        Ok(Addressed { bucket, key, id })
+    }
+
+    /// The error if the version does not exist.
+    pub(super) fn missing(self) -> StoreError {
+        match self.id {
+            Some(_) => StoreError::NoSuchVersion,
+            None => StoreError::NoSuchKey,
+        }
+    }
+
+    /// The key of the row to which the envelopes of all versions are bound.
+    pub(super) fn envelope_row(self) -> Vec<u8> {
+        BucketIndex::of(self.bucket).object(self.key).address.key
+    }
+}
+
+/// A version as a quorum knows it.
+pub(in crate::store) struct Located {
+    pub(in crate::store) object: Object,
+    /// Its ID and lock; `None` in a bucket that has never had versioning.
+    pub(in crate::store) version: Option<(VersionId, Lock)>,
+}
+
+impl Located {
+    /// The row that stores the version.
+    pub(super) fn row(&self, at: Addressed<'_>) -> Address {
+        let id = self.version.map_or(VersionId::Null, |(id, _)| id);
+        BucketIndex::of(at.bucket).versioned(at.key).version(id)
+    }
+}
+
+/// Adds the ID and the lock of a version to its description.
+pub(in crate::store) fn with_version(mut info: ObjectInfo, version: Option<(VersionId, Lock)>) -> ObjectInfo {
+    if let Some((id, lock)) = version {
+        describe_version(&mut info.metadata, id, lock);
+    }
+    info
+}
+
+impl Objects {
+    /// Reads an object version, in a bucket that existed when it was read. A delete marker is an error.
+    pub(in crate::store) async fn locate(&self, at: Addressed<'_>, fetch: Fetch) -> Result<Located, StoreError> {
+        if self.buckets.versioning(at.bucket).await?.is_none()
+            && let Some(located) = self.locate_unversioned(at, fetch).await?
+        {
+            return Ok(located);
+        }
+        // Boxed, so that reads in other buckets do not carry its state.
+        let found = Box::pin(self.versions.find(at.bucket, at.key, at.id, fetch)).await?;
+        let found = found.ok_or_else(|| at.missing())?;
+        let version = Some((found.id, found.lock));
+        match found.body {
+            Body::Object(object) => Ok(Located { object, version }),
+            Body::DeleteMarker => Err(delete_marker(&found)),
+        }
+    }
+
+    /// Returns `None` if the bucket turns out to have versioning.
+    async fn locate_unversioned(&self, at: Addressed<'_>, fetch: Fetch) -> Result<Option<Located>, StoreError> {
+        let target = BucketIndex::of(at.bucket).object(at.key);
+        let failed = |error| match self.coordinator.is_corrupt_here(&target) {
+            true => StoreError::Unavailable(
+                "the object is corrupt on this node, and no intact replica responded".to_owned(),
+            ),
+            false => read_failed(error),
+        };
+        let found = self.coordinator.read(&target, fetch).await.map_err(failed)?;
+        self.buckets.check_gate(at.bucket, found.gate).await?;
+        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            return Ok(None);
+        }
+        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
+        let object = found.accepted.and_then(live_object).filter(|_| is_null);
+        let object = object.ok_or_else(|| at.missing())?;
+        Ok(Some(Located { object, version: None }))
+    }
+}

@@ -1,0 +1,68 @@
+//! Makes an old version current again by writing a new version that shares its body.
+
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{ObjectInfo, hex};
+use trellis_s3api::store::Origin;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Body, Object};
+
+use super::annotations::CopiedAnnotations;
+use super::locate::{Addressed, Located};
+use super::{Destination, Objects, Writer, attributes, parts_of};
+use crate::env::boxed;
+use crate::store::cause::ChangeCause;
+use crate::store::index::BucketIndex;
+use crate::store::support::CoordinatorExt;
+
+impl Objects {
+    /// Restores a version, if the condition holds for the current one. No block is read or written, and the object's envelope
+    /// stays valid, so its encryption key is not needed.
+    #[boxed]
+    pub(in crate::store) async fn restore<'a>(
+        &'a self,
+        origin: &Origin,
+        source: Addressed<'a>,
+        condition: &WriteCondition,
+    ) -> Result<ObjectInfo, StoreError> {
+        let Addressed { bucket, key, .. } = source;
+        let Located { mut object, version } = self.locate(source, Fetch::Full).await?;
+        let parts = parts_of(&self.coordinator, &object).await?;
+        let Some((id, _)) = version else {
+            // Without versioning, the only version is the current one.
+            let info = self.envelopes.describe(&object, &parts);
+            condition.holds(Some(&info.etag))?;
+            return Ok(info);
+        };
+
+        let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
+        let annotations = CopiedAnnotations {
+            source: BucketIndex::of(bucket).annotations(key, object.version),
+            metadata: &attributes::to_metadata(&object.headers),
+            checksum: None,
+            other_bytes: 0,
+        };
+        let has_annotations = self.copy_annotations(&annotations, bucket, key, &mut owner).await?;
+        let shares_body_of = (!matches!(object.body, Body::Inline(_))).then_some(id);
+        if shares_body_of.is_some() {
+            object
+                .headers
+                .insert(Object::BODY_OWNER.to_owned(), hex(&object.body_owner().0));
+        }
+        (object.version, object.modified_ms) = (owner.version, self.coordinator.now_ms());
+        let described = self.envelopes.describe(&object, &parts);
+
+        let cause = ChangeCause::Copy;
+        let destination = Destination {
+            owner,
+            has_annotations,
+            shares_body_of,
+        };
+        let written = self.write_object(Writer { origin, cause }, bucket, key, object, condition, &destination);
+        let parts = described.parts;
+        Ok(ObjectInfo {
+            parts,
+            ..written.await?
+        })
+    }
+}

@@ -1,0 +1,162 @@
+//! Versions: reads and changes of the keys of a versioned bucket ([`trellis_spec::version`]).
+//!
+//! New versions are written by [`Committer`](super::commit::Committer), like all other objects.
+
+pub(super) mod convert;
+mod listing;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_spec::register::{Fetch, Value};
+use trellis_spec::row::{Object, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Version, VersionId};
+
+use super::buckets::Buckets;
+use super::buckets::gate::BehindGate;
+use super::buckets::versioning::VersionedBucket;
+use super::index::BucketIndex;
+use super::write_failed;
+use crate::cluster::{ClusterError, Coordinator, KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
+
+/// How often a request is sent after a gate rejected it and the bucket turned out to be in use.
+pub(super) const GATE_TRIES: usize = 3;
+
+/// Runs operations on the keys of versioned buckets.
+pub(super) struct Versions {
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) buckets: Arc<Buckets>,
+    /// The keys that are being reconciled in the background, and whether each has changed again since.
+    reconciling: Mutex<BTreeMap<VersionedKey, bool>>,
+}
+
+impl Versions {
+    pub(super) fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
+        let reconciling = Mutex::default();
+        Versions {
+            coordinator,
+            buckets,
+            reconciling,
+        }
+    }
+
+    /// The state of a bucket that is known to be versioned.
+    pub(super) async fn state(&self, bucket: &BucketInfo) -> Result<VersionedBucket, StoreError> {
+        if let Some(state) = self.buckets.versioning(bucket).await? {
+            return Ok(state);
+        }
+        let state = Box::pin(self.buckets.versioning_now(bucket)).await?;
+        state.ok_or_else(|| {
+            StoreError::Internal(format!(
+                "bucket {} has a versioned gate, but no versioning",
+                bucket.name
+            ))
+        })
+    }
+
+    /// Runs a command that creates no version.
+    pub(super) async fn run(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        command: KeyCommand,
+    ) -> Result<KeyOutcome, StoreError> {
+        let (outcome, _) = self.run_with(bucket, key, command, KeyOptions::default).await?;
+        Ok(outcome)
+    }
+
+    /// The same with options. Also returns the last stamp that the operation used.
+    pub(super) async fn run_with(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        command: KeyCommand,
+        options: impl Fn() -> KeyOptions<'static>,
+    ) -> Result<(KeyOutcome, Stamp), StoreError> {
+        for _ in 0..GATE_TRIES {
+            let target = target(bucket, key, self.state(bucket).await?);
+            let result = self.coordinator.run_key(&target, command.clone(), options()).await;
+            match result.outcome {
+                Ok(outcome) => {
+                    self.buckets.check_gate(bucket, result.gate).await?;
+                    return Ok((outcome, result.stamp));
+                }
+                Err(ClusterError::Gated) => match Box::pin(self.buckets.look_behind_gate(bucket)).await? {
+                    BehindGate::Gone => return Err(self.buckets.kept_out(bucket).await),
+                    BehindGate::Open => {}
+                },
+                Err(error) => return Err(write_failed(error)),
+            }
+        }
+        Err(StoreError::OutcomeUnknown)
+    }
+
+    /// The version with this ID, or else the current one. It can be a delete marker.
+    pub(super) async fn find(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        id: Option<VersionId>,
+        fetch: Fetch,
+    ) -> Result<Option<Version<Object>>, StoreError> {
+        let command = id.map_or(KeyCommand::Get(fetch), |id| KeyCommand::GetVersion(id, fetch));
+        let KeyOutcome::Found(version) = self.run(bucket, key, command).await? else {
+            return Err(unexpected());
+        };
+
+        match version {
+            // Only a legacy object can lack its body, if the replicas that were asked for it did not respond.
+            Some(head) if fetch == Fetch::Full && !head.is_whole() && id.is_none() => {
+                Box::pin(self.find(bucket, key, Some(head.id), fetch)).await
+            }
+            version => Ok(version),
+        }
+    }
+
+    /// Updates the current row of a key in the background after one of its versions was changed or deleted. Otherwise, the next
+    /// reader would have to, and the current row would keep a copy of a deleted inline body.
+    pub(super) async fn reconcile_later(self: &Arc<Self>, bucket: &BucketInfo, key: &ObjectKey) {
+        let Ok(state) = self.state(bucket).await else { return };
+        let target = target(bucket, key, state);
+        let is_running = *(self.reconciling().entry(target.key.clone()))
+            .and_modify(|has_changed| *has_changed = true)
+            .or_insert(false);
+        if is_running {
+            return;
+        }
+        let this = Arc::clone(self);
+        let reconcile = async move {
+            loop {
+                let options = KeyOptions::default();
+                this.coordinator.run_key(&target, KeyCommand::Reconcile, options).await;
+                let mut reconciling = this.reconciling();
+                if reconciling.remove(&target.key) != Some(true) {
+                    return;
+                }
+                reconciling.insert(target.key.clone(), false);
+            }
+        };
+        self.coordinator
+            .env
+            .spawner
+            .spawn("reconcile a key", Box::pin(reconcile));
+    }
+
+    fn reconciling(&self) -> MutexGuard<'_, BTreeMap<VersionedKey, bool>> {
+        self.reconciling.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn target(bucket: &BucketInfo, key: &ObjectKey, state: VersionedBucket) -> KeyTarget {
+    let (key, gate) = (BucketIndex::of(bucket).versioned(key), state.gate);
+    KeyTarget { key, gate }
+}
+
+/// The error for an outcome that the command cannot have.
+pub(super) fn unexpected() -> StoreError {
+    StoreError::Internal("a versioned operation ended with the outcome of another command".to_owned())
+}

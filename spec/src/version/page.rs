@@ -1,0 +1,91 @@
+//! Listings across the keys of a versioned bucket (claims C11 and V4).
+//!
+//! Both listings take one round trip for keys that are consistent on a quorum. Any other key is read with an
+//! [`Operation`](super::Operation), which reconciles it.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::message::Snapshot;
+use super::reconcile::{Plan, plan};
+use super::window::{Listed, Window};
+use crate::flaw::{Flaw, Rules};
+use crate::listing::{Page, Scanned};
+use crate::register::Value;
+use crate::row::{RowKey, Summary};
+use crate::stamp::Stamp;
+
+/// One replica's page of current versions, keyed by object key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CurrentPage {
+    /// Each key's current row or, in its absence, its null version. A delete marker appears as a tombstone.
+    pub scanned: Scanned<RowKey, Summary>,
+    /// The keys whose current row does not [agree](super::KeyRows::agrees) with their version rows.
+    pub disagreeing: Vec<RowKey>,
+}
+
+/// Adds the keys on which any replica of the quorum reported disagreement to the suspects of a merged page.
+pub fn suspect_disagreeing<V, R: Rules>(page: &mut Page<RowKey, V>, disagreeing: BTreeSet<RowKey>) {
+    if R::lacks(Flaw::DeletedVersionUnreported) {
+        return;
+    }
+    let mut suspects = disagreeing;
+    suspects.retain(|key| page.bound.as_ref().is_none_or(|bound| key < bound));
+    suspects.extend(core::mem::take(&mut page.suspects));
+    page.suspects = suspects.into_iter().collect();
+}
+
+/// One replica's page of versions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct VersionsPage<P> {
+    /// The keys that have rows, in order. Only the snapshot of the last key can be incomplete.
+    pub keys: Vec<(RowKey, Snapshot<P>)>,
+    /// The first key that was not examined; `None` if the scan reached the end of the range.
+    pub bound: Option<RowKey>,
+}
+
+/// The versions of one key according to a quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyListing<P> {
+    /// The object key.
+    pub key: RowKey,
+    /// The versions that were requested.
+    pub window: Window,
+    /// The versions, or `None` if the key must be listed with [`Command::List`](super::Command::List).
+    pub listed: Option<Listed<P>>,
+}
+
+/// Merges the pages of a quorum up to the smallest bound, which it also returns. `first` is the key at which the scan started,
+/// and only its versions below `below` were requested.
+pub fn merge_versions<P: Value, R: Rules>(
+    pages: Vec<VersionsPage<P>>,
+    (first, below): (&[u8], Option<Stamp>),
+    limit: u32,
+) -> (Vec<KeyListing<P>>, Option<RowKey>) {
+    let bound = pages.iter().filter_map(|page| page.bound.clone()).min();
+    let replicas = pages.len();
+    let mut keys: BTreeMap<RowKey, Vec<Snapshot<P>>> = BTreeMap::new();
+    for (key, snapshot) in pages.into_iter().flat_map(|page| page.keys) {
+        if bound.as_ref().is_none_or(|bound| key < *bound) || R::lacks(Flaw::MergeBeyondBound) {
+            keys.entry(key).or_default().push(snapshot);
+        }
+    }
+    let listing = |(key, mut snapshots): (RowKey, Vec<Snapshot<P>>)| {
+        snapshots.resize_with(replicas, || Snapshot {
+            current: None,
+            versions: BTreeMap::new(),
+            agrees: true,
+            bound: None,
+        });
+        let below = below.filter(|_| key == first);
+        let window = Window { below, limit };
+        let listed = match plan::<P, R>(&snapshots, window) {
+            Plan::Consistent(listed) => Some(listed),
+            Plan::Repair(_) => None,
+        };
+        KeyListing { key, window, listed }
+    };
+    (keys.into_iter().map(listing).collect(), bound)
+}
