@@ -211,7 +211,7 @@ impl<'c> Gate<'c> {
         (permission.version, permission.entry.etag) = (object.version, etag);
         match self.learn(door, permission).await? {
             Verdict::Allowed => Ok(()),
-            verdict => {
+            verdict @ (Verdict::Refused(_) | Verdict::Depends) => {
                 let action = object.version.map_or("DeleteObject", |_| "DeleteObjectVersion");
                 Err(self.refuse(action, Some(object.key), &verdict))
             }
@@ -335,21 +335,26 @@ impl<'c> Gate<'c> {
     }
 
     fn describe(&self, error: StoreError, key: &ObjectKey, addresses_marker: bool) -> Fault {
-        match error {
-            StoreError::DeleteMarker { version, modified } if addresses_marker => Fault::new(Code::MethodNotAllowed)
+        if let (StoreError::DeleteMarker { version, modified }, true) = (&error, addresses_marker) {
+            return Fault::new(Code::MethodNotAllowed)
                 .field("Method", self.call.scene.operation.method)
                 .field("ResourceType", "DeleteMarker")
                 .header("allow", "DELETE")
-                .header("last-modified", clock::http(modified))
+                .header("last-modified", clock::http(*modified))
                 .header(DELETE_MARKER, "true")
-                .header(VERSION_ID, version.as_str()),
-            StoreError::NoSuchVersion if self.rules().is_versioned => Fault::from(error)
-                .field("Key", key.as_str())
-                .field("VersionId", self.version.as_ref().map_or("", VersionId::as_str)),
-            StoreError::NoSuchVersion => Fault::new(Code::NoSuchKey).field("Key", key.as_str()),
-            _ if is_missing(&error) => Fault::from(error).field("Key", key.as_str()),
-            _ => error.into(),
+                .header(VERSION_ID, version.as_str());
         }
+        if !is_missing(&error) {
+            return error.into();
+        }
+        match (error, &self.version) {
+            (StoreError::NoSuchVersion, _) if !self.rules().is_versioned => Fault::new(Code::NoSuchKey),
+            (StoreError::NoSuchVersion, Some(version)) => {
+                Fault::new(Code::NoSuchVersion).field("VersionId", version.as_str())
+            }
+            (error, _) => error.into(),
+        }
+        .field("Key", key.as_str())
     }
 
     /// Whether the call could list the bucket and see whether `key` is there.

@@ -140,10 +140,10 @@ pub(super) async fn if_null<T, F: Future<Output = Result<T, StoreError>>>(
     if !object.version.is_null() {
         return Err(StoreError::InvalidVersionId);
     }
-    on_current().await.map_err(|error| match error {
-        StoreError::NoSuchKey => StoreError::NoSuchVersion,
-        other => other,
-    })
+    match on_current().await {
+        Err(StoreError::NoSuchKey) => Err(StoreError::NoSuchVersion),
+        result => result,
+    }
 }
 
 pub(super) async fn delete_null<S: ObjectStore + ?Sized>(

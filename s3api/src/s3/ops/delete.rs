@@ -127,14 +127,14 @@ impl Wanted {
     /// such a version cannot have been replaced, so the request is a retry.
     fn without_object(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, Fault> {
         let is_done = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
-        match error {
-            StoreError::NoSuchKey | StoreError::NoSuchVersion if is_done => Ok(Deletion {
+        match (error, is_done) {
+            (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => Ok(Deletion {
                 version: address.version.cloned(),
                 is_delete_marker: false,
             }),
-            StoreError::NoSuchVersion => Err(Code::NoSuchKey.into()),
-            StoreError::DeleteMarker { .. } => Err(Code::PreconditionFailed.into()),
-            error => Err(error.into()),
+            (StoreError::NoSuchVersion, false) => Err(Code::NoSuchKey.into()),
+            (StoreError::DeleteMarker { .. }, _) => Err(Code::PreconditionFailed.into()),
+            (error, _) => Err(error.into()),
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) async fn put_versioning<S: ObjectStore>(door: &Door<S>, mut call: Cal
         Versioning::Unversioned => return Err(xml::malformed("VersioningConfiguration", "the Status is missing")),
         // A store without versions already behaves like this.
         Versioning::Suspended if !door.store.supports_versioning() => {}
-        versioning => {
+        versioning @ (Versioning::Enabled | Versioning::Suspended) => {
             require_support(door, "Versioning")?;
             let change = SettingsChange::from([(Setting::Versioning, versioning.document())]);
             door.store.change_settings(&call.origin()?, &bucket, change).await?;
