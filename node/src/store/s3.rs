@@ -31,6 +31,10 @@ use super::versions::convert::stored_id;
 impl ObjectStore for ClusterStore {
     type Reader = OpenObject;
 
+    fn supports_versioning(&self) -> bool {
+        true
+    }
+
     async fn credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
         self.access_keys.find_credential(key).await
     }
