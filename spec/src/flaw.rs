@@ -219,6 +219,8 @@ flaws! {
     IntentsListedBeforeMark,
     /// An encryption key is erased only after every listed intent is fenced.
     KeyErasedWithoutFence,
+    /// The deletion of an encryption key scans for locked versions after it has fenced the intents, not only before.
+    LocksScannedBeforeFence,
     /// A replica abstains from reads of a corrupt row, rather than reporting it as absent.
     CorruptReadAsAbsent,
     /// A replica makes no promise for a corrupt row, because a promise reports the row.

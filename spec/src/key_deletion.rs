@@ -10,8 +10,13 @@
 //!   ([`Inquiry`](crate::block::Inquiry)). Only then does it erase the key.
 //!
 //! Either the writer sees the mark, or the deletion sees the intent. A fenced write has either taken effect already or never will.
+//!
+//! A version under Object Lock must stay readable, and placing a lock is a write like any other. No lock can therefore appear
+//! after the fence, and the deletion scans for locked versions at that point. If it finds one, it removes the mark instead of
+//! erasing the key. It also scans before it marks the key, so that a deletion that is bound to fail rejects no writes.
 
 use crate::flaw::{Flaw, Rules};
+use crate::version::lock::{Bypass, Lock};
 
 /// The state of an encryption key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -82,17 +87,28 @@ pub fn may_reuse_intent<R: Rules>(end: WriteEnd) -> bool {
     end == WriteEnd::Decided || R::lacks(Flaw::UndecidedIntentReused)
 }
 
+/// Whether a version with this lock prevents the deletion of its key. `now_ms` is the clock of the deleting node, which may be
+/// ahead by `skew_ms`. Retention in governance mode is not bypassed.
+pub fn protects_key(lock: Lock, now_ms: u64, skew_ms: u64) -> bool {
+    !lock.permits_deletion(now_ms.saturating_sub(skew_ms), Bypass::None)
+}
+
 /// The deletion of one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Deletion {
     is_marked: bool,
     is_listed: bool,
     is_fenced: bool,
+    /// The number of scans that found no lock.
+    scans: u8,
+    has_found_lock: bool,
 }
 
 /// The next step of a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionStep {
+    /// Scan every bucket with Object Lock, on a quorum, for a version of this key whose lock [protects it](protects_key).
+    ScanLocks,
     /// Mark the key, by compare-and-swap.
     Mark,
     /// List the intents that name the key.
@@ -101,29 +117,45 @@ pub enum DeletionStep {
     Fence,
     /// Erase the key, by compare-and-swap on the marked value.
     Erase,
+    /// Remove the mark, if there is one, by compare-and-swap, and fail. A concurrent deletion then fails to erase the key.
+    Abandon,
 }
 
 impl Deletion {
     /// The next step.
     pub fn step<R: Rules>(self) -> DeletionStep {
-        if !self.is_listed && (self.is_marked || R::lacks(Flaw::IntentsListedBeforeMark)) {
+        if self.has_found_lock {
+            DeletionStep::Abandon
+        } else if self.scans == 0 {
+            DeletionStep::ScanLocks
+        } else if !self.is_listed && (self.is_marked || R::lacks(Flaw::IntentsListedBeforeMark)) {
             DeletionStep::ListIntents
         } else if !self.is_marked {
             DeletionStep::Mark
+        } else if self.scans == 1 && R::lacks(Flaw::LocksScannedBeforeFence) {
+            DeletionStep::ScanLocks
         } else if !self.is_fenced && !R::lacks(Flaw::KeyErasedWithoutFence) {
             DeletionStep::Fence
+        } else if self.scans == 1 {
+            DeletionStep::ScanLocks
         } else {
             DeletionStep::Erase
         }
     }
 
-    /// `step` has succeeded.
+    /// A scan has found a locked version.
+    pub fn on_lock_found(&mut self) {
+        self.has_found_lock = true;
+    }
+
+    /// `step` has succeeded. A scan succeeds if it finds no locked version.
     pub fn on_done(&mut self, step: DeletionStep) {
         match step {
             DeletionStep::Mark => self.is_marked = true,
             DeletionStep::ListIntents => self.is_listed = true,
             DeletionStep::Fence => self.is_fenced = true,
-            DeletionStep::Erase => {}
+            DeletionStep::ScanLocks => self.scans = self.scans.saturating_add(1),
+            DeletionStep::Erase | DeletionStep::Abandon => {}
         }
     }
 }

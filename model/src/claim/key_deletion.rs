@@ -1,19 +1,21 @@
-//! `key-deletion`: no write takes effect after its encryption key was erased.
+//! `key-deletion`: no write takes effect after its encryption key was erased, and a locked version keeps its key.
 
 use trellis_spec::flaw::Flaw;
 
 use super::{Claim, Mutant, Size};
 
 pub(super) fn claim() -> Claim {
-    let mutant = |flaw| Mutant::rule(flaw, Size::keys("AA", "two writes through one node", None));
+    let mutant = |flaw| Mutant::rule(flaw, Size::keys("Aa", "a write and a lock through one node", None));
     Claim {
         name: "key-deletion",
         sentence: "A write that uses an encryption key takes effect before the key is erased or never, however long the \
-                   writer or its messages are delayed, and no writer can block the deletion.",
+                   writer or its messages are delayed. The key of a locked version is not erased, and nothing else can \
+                   block the deletion.",
         source: "own",
         sizes: vec![
-            Size::keys("AA", "two writes through one node", 1_999),
-            Size::keys("AAB", "three writes, two through one node", 38_865),
+            Size::keys("AA", "two writes through one node", 2_465),
+            Size::keys("Aa", "a write and a lock through one node", 2_536),
+            Size::keys("AAb", "two writes through one node, and a lock through another", 48_171),
         ],
         mutants: [
             Flaw::KeyReadBeforeIntent,
@@ -21,6 +23,7 @@ pub(super) fn claim() -> Claim {
             Flaw::UndecidedIntentReused,
             Flaw::IntentsListedBeforeMark,
             Flaw::KeyErasedWithoutFence,
+            Flaw::LocksScannedBeforeFence,
         ]
         .map(mutant)
         .into(),

@@ -2,7 +2,7 @@
 //!
 //! The key, the intents and the rows are linearizable registers, as claims C1 to C5 and C11 allow. A row that was settled above
 //! a write's last stamp rejects that write, as in claim C10. Any step can be delayed indefinitely, and a proposal can arrive
-//! after its writer has timed out.
+//! after its writer has timed out. A lock is never released, and a scan is one step because no lock can appear after the fence.
 
 use stateright::{Model, Path, Property};
 use trellis_spec::flaw::Flaw;
@@ -17,6 +17,8 @@ use crate::search::check::{Report, Search, explore};
 #[derive(Clone, Debug)]
 pub struct KeyWorld {
     nodes: Vec<u8>,
+    /// Whether each write locks a version.
+    locks: Vec<bool>,
     lacks: Option<Flaw>,
 }
 
@@ -65,10 +67,16 @@ pub enum Action {
 }
 
 impl KeyWorld {
-    /// `AAB` is three writes, the first two through the same node.
+    /// `AAB` is three writes, the first two through the same node. A write in lower case locks a version.
     pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
-        let nodes = script.bytes().collect();
-        KeyWorld { nodes, lacks }
+        let nodes = script.to_ascii_uppercase().into_bytes();
+        let locks = script.chars().map(char::is_lowercase).collect();
+        KeyWorld { nodes, locks, lacks }
+    }
+
+    fn has_locked_version(&self, state: &State) -> bool {
+        let mut writes = state.writes.iter().zip(&self.locks);
+        writes.any(|(write, locks)| *locks && write.applied_under.is_some())
     }
 
     fn write(&self, state: &mut State, at: usize) {
@@ -101,9 +109,12 @@ impl Write {
     }
 }
 
-fn delete(state: &mut State) {
+fn delete(state: &mut State, has_locked_version: bool) {
     let step = state.deletion.step::<Less>();
     match step {
+        DeletionStep::ScanLocks if has_locked_version => return state.deletion.on_lock_found(),
+        DeletionStep::ScanLocks => {}
+        DeletionStep::Abandon => state.key = KeyState::Active,
         DeletionStep::Mark => state.key = KeyState::Marked,
         DeletionStep::ListIntents => {
             for write in &mut state.writes {
@@ -162,7 +173,7 @@ impl Model for KeyWorld {
                 write.is_in_flight = false;
                 write.applied_under = (!write.is_fenced).then_some(last.key);
             }
-            Action::Deletion => delete(&mut next),
+            Action::Deletion => delete(&mut next, self.has_locked_version(last)),
         }
         (next != *last).then_some(next)
     }
@@ -173,8 +184,12 @@ impl Model for KeyWorld {
                 let mut writes = state.writes.iter();
                 writes.all(|write| write.applied_under != Some(KeyState::Erased))
             }),
-            Property::always("no writer can block the deletion", |world: &KeyWorld, state: &State| {
-                state.key == KeyState::Erased || world.next_state(state, Action::Deletion).is_some()
+            Property::always("a locked version keeps its key", |world: &KeyWorld, state: &State| {
+                state.key != KeyState::Erased || !world.has_locked_version(state)
+            }),
+            Property::always("only a lock stops the deletion", |world: &KeyWorld, state: &State| {
+                let is_abandoned = state.key == KeyState::Active && world.has_locked_version(state);
+                state.key == KeyState::Erased || is_abandoned || world.next_state(state, Action::Deletion).is_some()
             }),
             Property::sometimes("every write is acknowledged", |_, state: &State| {
                 state.writes.iter().all(|write| write.stage == Stage::Acknowledged)

@@ -356,6 +356,7 @@ impl EncryptionKeys {
                 DeletionStep::ListIntents => intents = self.list_intents(name).await?,
                 DeletionStep::Fence => self.fence_intents(std::mem::take(&mut intents)).await?,
                 DeletionStep::Erase => return self.replace_secret(name, mark, None).await,
+                DeletionStep::ScanLocks | DeletionStep::Abandon => {}
             }
             deletion.on_done(step);
         }
