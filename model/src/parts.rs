@@ -15,6 +15,7 @@ use crate::worlds::key_deletion::{self, KeyWorld};
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
 use crate::worlds::usage::{self, Layouts, UsageWorld};
+use crate::worlds::versions::attempts::{self, AttemptWorld};
 use crate::worlds::versions::{self, Setup, VersionWorld};
 
 /// A sentence that is checked.
@@ -66,6 +67,8 @@ pub enum Particulars {
     Keys,
     /// A versioned key, with these faults.
     Versions(Setup),
+    /// The attempt log of a versioned object.
+    Attempts,
     /// A protocol of the workbench: this is checked of it.
     Bench(Trial),
 }
@@ -84,6 +87,8 @@ pub enum Subject {
     Keys(KeyWorld),
     /// A versioned key.
     Versions(VersionWorld),
+    /// The attempt log of a versioned object.
+    Attempts(AttemptWorld),
     /// A protocol of the workbench.
     Bench(Case),
 }
@@ -145,6 +150,7 @@ impl Subject {
             | Subject::Usage(_)
             | Subject::Keys(_)
             | Subject::Versions(_)
+            | Subject::Attempts(_)
             | Subject::Bench(_) => None,
         }
     }
@@ -336,6 +342,7 @@ impl Size {
             Particulars::Blocks(plan) => Subject::Blocks(BlockWorld::new(plan, lacks)),
             Particulars::Events => Subject::Events(EventWorld::new(self.script, lacks)),
             Particulars::Keys => Subject::Keys(KeyWorld::new(self.script, lacks)),
+            Particulars::Attempts => Subject::Attempts(AttemptWorld::new(self.script, lacks)),
             Particulars::Versions(setup) => Subject::Versions(VersionWorld::new(self.script, setup, lacks)),
             Particulars::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, lacks)),
             Particulars::Bench(trial) => Subject::Bench(Case {
@@ -354,6 +361,7 @@ impl Size {
             | Particulars::Events
             | Particulars::Usage(_)
             | Particulars::Keys
+            | Particulars::Attempts
             | Particulars::Versions(_) => Verdict::Kept,
             Particulars::Bench(trial) => trial.verdict,
         }
@@ -386,6 +394,7 @@ impl Size {
             Subject::Blocks(world) => blocks::search(world, by).map(Way::Blocks),
             Subject::Events(world) => events::search(world, by).map(Way::Told),
             Subject::Keys(world) => key_deletion::search(world, by).map(Way::Told),
+            Subject::Attempts(world) => attempts::search(world, by).map(Way::Told),
             Subject::Versions(world) => versions::search(world, by).map(Way::Told),
             Subject::Usage(world) => usage::search(world, by).map(Way::Told),
             Subject::Bench(case) => case.search(by).map(Way::Bench),

@@ -139,6 +139,16 @@ fn v5_versions_locked() {
 }
 
 #[test]
+fn v6_versions_keep_their_blocks() {
+    hold("V6");
+}
+
+#[test]
+fn v7_enabling_versioning() {
+    hold("V7");
+}
+
+#[test]
 fn usage() {
     hold("usage");
 }
@@ -355,6 +365,8 @@ fn every_claim_is_tested_above() {
         "V3",
         "V4",
         "V5",
+        "V6",
+        "V7",
         "usage",
         "key-deletion",
         "elect",

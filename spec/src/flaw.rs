@@ -315,6 +315,8 @@ flaws! {
     UnversionedWriteAdmitted,
     /// An unversioned read is repeated as a versioned one if any replica reports a versioned gate.
     UnversionedReadTrusted,
+    /// An unversioned conditional write is not acknowledged if any replica reports a versioned gate.
+    UnversionedSwapTrusted,
     /// A gate with versioning enabled rejects changes from a coordinator that takes it to be suspended.
     SuspendedWriteAdmitted,
     /// The null version is locked only after every replica has adopted the gate and holds the same null version.

@@ -29,7 +29,8 @@
 //!   gate, which it never loses.
 //! - A versioned gate [rejects](Gate::refuses_unversioned) unversioned writes to objects, and
 //!   [invalidates](Gate::invalidates_unversioned_read) the unversioned reads that encounter it. The coordinator then reads the
-//!   bucket's row again.
+//!   bucket's row again. An unversioned conditional write that [encounters](Gate::invalidates_unversioned_swap) it has an
+//!   unknown outcome.
 //! - A gate with versioning enabled [rejects](GateState::refuses_versioned) changes that assume it is suspended.
 //! - A stale coordinator can still leave a null version on a minority, which later replaces the previous null version. Before
 //!   the null version is locked, the key is therefore reconciled on [every replica](null_lock_needs_all_replicas).
@@ -101,6 +102,13 @@ impl Gate {
     /// Whether an unversioned read must be repeated as a versioned one. `self` combines the gates in its replies.
     pub fn invalidates_unversioned_read<R: Rules>(self) -> bool {
         self.is_versioned() && !R::lacks(Flaw::UnversionedReadTrusted)
+    }
+
+    /// Whether an unversioned conditional write that a quorum accepted must report an unknown outcome. `self` combines the
+    /// gates in its replies. A replica cannot distinguish its proposal from a repair, so a versioned write may have
+    /// succeeded on the same condition after the promises were made.
+    pub fn invalidates_unversioned_swap<R: Rules>(self) -> bool {
+        self.is_versioned() && !R::lacks(Flaw::UnversionedSwapTrusted)
     }
 }
 

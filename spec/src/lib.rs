@@ -24,7 +24,7 @@
 //! | [`gate`] | Bucket deletion | C12 |
 //! | [`events`] | Ordering of event notifications | C14 |
 //! | [`usage`] | Bucket usage | `usage` |
-//! | [`version`] | Object versioning and Object Lock | V1 to V5 |
+//! | [`version`] | Object versioning and Object Lock | V1 to V7 |
 //! | [`digest`] | Anti-entropy | |
 //!
 //! # Fault model

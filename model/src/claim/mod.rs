@@ -46,6 +46,8 @@ pub fn all() -> Vec<Claim> {
         versions::v3(),
         versions::v4(),
         versions::v5(),
+        versions::v6(),
+        versions::v7(),
         usage::claim(),
         key_deletion::claim(),
         layout::elect::claim(),

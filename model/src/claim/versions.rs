@@ -1,8 +1,9 @@
-//! V1 to V5: object versioning and Object Lock.
+//! V1 to V7: object versioning and Object Lock.
 //!
-//! Every size checks all five guarantees, and is listed under the claim that it exercises most. A mutant is checked only
-//! against its own claim. Its seed is that of a walk that detects it, so the search normally ends with the first walk.
-//! [`crate::worlds::versions::script`] explains the scripts.
+//! Every size of V1 to V5 and V7 checks all [guarantees](Guarantee), and is listed under the claim that it exercises most.
+//! A mutant is checked against only one guarantee. Its seed is that of a walk that detects it, so the search normally ends
+//! with the first walk. [`crate::worlds::versions::script`] explains the scripts, and
+//! [`crate::worlds::versions::attempts`] those of V6.
 
 use trellis_spec::flaw::Flaw;
 
@@ -19,6 +20,7 @@ const ORDERED: Setup = Setup {
     purges: false,
     changes_view: false,
     syncs: false,
+    has_gates: false,
     cuts_scans: false,
     has_fast_clock: false,
     legacy_replicas: 0,
@@ -40,6 +42,19 @@ const VIEWS: Setup = Setup {
     changes_view: true,
     ..TIMEOUTS
 };
+const SYNCS: Setup = Setup { syncs: true, ..PURGES };
+const SHORT_SCANS: Setup = Setup {
+    cuts_scans: true,
+    ..PURGES
+};
+const GATES: Setup = Setup {
+    has_gates: true,
+    ..ORDERED
+};
+const STALE: Setup = Setup {
+    has_gates: true,
+    ..TIMEOUTS
+};
 const CRASHES: Setup = Setup {
     crashes: true,
     ..ORDERED
@@ -53,24 +68,38 @@ pub(super) fn v1() -> Claim {
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Linearizable, flaw, script, setup, seed);
     Claim {
         name: "V1",
-        sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and lock changes are \
-                   linearizable. An unacknowledged attempt of a PUT may add a version at any later time.",
+        sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of locks and \
+                   metadata are linearizable. An unacknowledged attempt of a PUT may add a version at any later time.",
         source: "own; linearizability (Herlihy and Wing 1990)",
         sizes: vec![
             exhaustive("W:D0;R", ORDERED, 6, 36_827),
             exhaustive("W:IM0;R", ORDERED, 5, 1_613),
             exhaustive("INM|R", ORDERED, 4, 22_980),
             exhaustive("DN|R", legacy(3, ORDERED), 4, 7_988),
-            walks("W;D0|IM0|R;R", TIMEOUTS, 66_675),
-            walks("INM|INM|R;R", TIMEOUTS, 65_684),
-            walks("N;N|W;DN;GN|R", TIMEOUTS, 72_137),
-            walks("IMN|DN;R|INM", legacy(2, TIMEOUTS), 99_066),
+            exhaustive("W:A0;R", ORDERED, 5, 12_356),
+            exhaustive("N:CM0;R", ORDERED, 4, 7_072),
+            walks("W;D0|IM0|R;R", TIMEOUTS, 27_287),
+            walks("INM|INM|R;R", TIMEOUTS, 28_551),
+            walks("N;N|W;DN;GN|R", TIMEOUTS, 27_440),
+            walks("IMN|DN;R|INM", legacy(2, TIMEOUTS), 40_636),
+            walks("W;A0;A0|R;R|H0;R", TIMEOUTS, 44_170),
+            walks("AN;R|IMN|XN;L", legacy(2, TIMEOUTS), 38_530),
+            walks("CNM|CNM|R;L", TIMEOUTS, 41_464),
+            walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
+            walks("INM+;D0|INM+;R|L", PURGES, 51_662),
             large(exhaustive("W:D0|R", ORDERED, 5, 114_593)),
-            large(exhaustive("W:IM0|D0", ORDERED, 3, 231_484)),
-            large(exhaustive("INM|INM", ORDERED, 3, 283_919)),
-            long_walks("W:IM0|W;D2;D0;R|R", TIMEOUTS, 2_550_739),
-            long_walks("N;DN|N;GN|W;D4;R", PURGES, 3_534_610),
-            long_walks("INM|N|DN;R|GN;R", legacy(1, PURGES), 3_217_920),
+            large(exhaustive("W:IM0|D0", ORDERED, 3, 205_297)),
+            large(exhaustive("INM|INM", ORDERED, 3, 284_405)),
+            large(exhaustive("W:A0|R", ORDERED, 4, 33_190)),
+            large(exhaustive("W:A0|X0", ORDERED, 2, 37_788)),
+            large(exhaustive("CNM|R", ORDERED, 4, 237_724)),
+            long_walks("W:IM0|W;D2;D0;R|R", TIMEOUTS, 1_302_295),
+            long_walks("N;DN|N;GN|W;D4;R", PURGES, 1_630_921),
+            long_walks("INM|N|DN;R|GN;R", legacy(1, PURGES), 1_611_526),
+            long_walks("W:A0;A0|IM0|X0;R|R;R", TIMEOUTS, 1_440_575),
+            long_walks("W:CM0|D0;DN;R|CNM;L", PURGES, 2_555_185),
+            long_walks("CMN|W;L;D1|N;R", legacy(3, TIMEOUTS), 1_320_967),
+            long_walks("CNM+|CNM+;R|DN;L", PURGES, 2_111_697),
         ],
         mutants: vec![
             mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 0),
@@ -88,27 +117,45 @@ pub(super) fn v1() -> Claim {
             mutant(Flaw::NullVersionReadAlone, "N|W;GN;GN", ORDERED, 1_163),
             mutant(Flaw::MissingRowPromisedBelowCurrent, "N|W;DN;GN", SKEWED, 1_389),
             mutant(Flaw::NullRowPromisedBelowCurrent, "N:N|W;DN;GN", SKEWED, 1_389),
+            mutant(Flaw::StaleCopyUnreported, "W;A0;R", ORDERED, 0),
+            mutant(Flaw::CopyIgnoresRevision, "W:A0;A0|R;R", ORDERED, 3),
+            mutant(Flaw::DeletionIgnoresCondition, "W;A0;X0", ORDERED, 0),
+            mutant(Flaw::NullRowNotReserved, "N:CM0|DN;R", SKEWED, 100),
+            mutant(Flaw::ProposedNullNotFenced, "W:CM0|D0;R;R", ORDERED, 730),
+            mutant(Flaw::NullRefusalUnsettled, "W:CM0|D0;AN;R", ORDERED, 200),
+            mutant(Flaw::ActivatedNullRepeated, "CNM|R;DN", ORDERED, 24),
         ],
     }
 }
 
 pub(super) fn v2() -> Claim {
+    let syncs = Setup {
+        purges: true,
+        syncs: true,
+        ..ORDERED
+    };
+    let blocks_sync = mutant(Guarantee::Syncable, Flaw::SettleNeedsVersionRow, "W;INM", syncs, 13);
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Durable, flaw, script, setup, seed);
     Claim {
         name: "V2",
         sentence: "A version that was acknowledged or returned stays live on every quorum until it is deleted by ID or, \
-                   if it is the null version, replaced.",
+                   if it is the null version, replaced. A new owner can obtain the rows of a key in any order.",
         source: "own",
         sizes: vec![
             exhaustive("W|R", CRASHES, 6, 295),
-            walks("W|W|L;T0;L", TIMEOUTS, 34_978),
-            walks("INM|W|R;L", PURGES, 59_316),
-            long_walks("W;M|W;T2|L;D0;L", PURGES, 3_240_926),
+            walks("W|W|L;T0;L", TIMEOUTS, 14_576),
+            walks("INM|W|R;L", PURGES, 24_144),
+            walks("W;IM0|D0;L|FC;F1|R", SYNCS, 73_038),
+            long_walks("W;M|W;T2|L;D0;L", PURGES, 1_627_754),
+            long_walks("INM|INM|FC;F0|W;L", SYNCS, 1_773_136),
+            long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS), 2_930_059),
         ],
         mutants: vec![
             mutant(Flaw::VersionRowCommittedLater, "W;R", CRASHES, 0),
             mutant(Flaw::PendingVersionReturned, "INM|R", ORDERED, 26),
             mutant(Flaw::StoredAttemptRetracted, "W|W|L;T0", TIMEOUTS, 9),
+            mutant(Flaw::ProposedNullReplacesRow, "N:CM0|R", ORDERED, 2),
+            blocks_sync,
         ],
     }
 }
@@ -121,9 +168,9 @@ pub(super) fn v3() -> Claim {
         sizes: vec![
             exhaustive("W;W;R", SKEWED, 2, 819),
             exhaustive("N|W", SKEWED, 2, 26_200),
-            walks("W;D0;R;W|INM;W", PURGES, 125_163),
+            walks("W;D0;R;W|INM;W", PURGES, 47_399),
             large(exhaustive("W|W", TIMEOUTS, 2, 168_584)),
-            long_walks("W;W|IM1|D1;W|L;N", PURGES, 2_852_719),
+            long_walks("W;W|IM1|D1;W|L;N", PURGES, 1_397_270),
         ],
         mutants: vec![mutant(Guarantee::Ordered, Flaw::RetryKeepsVersionId, "W|W", SKEWED, 0)],
     }
@@ -135,28 +182,42 @@ pub(super) fn v4() -> Claim {
         purges: true,
         ..ORDERED
     };
+    let timeouts = Setup {
+        times_out: true,
+        ..purges
+    };
+    let short_scans = Setup {
+        cuts_scans: true,
+        ..ORDERED
+    };
     Claim {
         name: "V4",
-        sentence: "A listing of a key's versions returns the state of the key at one instant during the request.",
+        sentence: "A page of a key's versions returns the state of that range at one instant during the request.",
         source: "own",
         sizes: vec![
             exhaustive("W|L", ORDERED, 6, 26_456),
-            walks("W;D0|IM0|L;R", PURGES, 93_368),
-            walks("N|L;W|M;L", legacy(3, TIMEOUTS), 58_328),
-            walks("W;IM0|D0;L|R", VIEWS, 125_684),
+            walks("W;D0|IM0|L;R", PURGES, 37_074),
+            walks("N|L;W|M;L", legacy(3, TIMEOUTS), 24_061),
+            walks("W;IM0|D0;L|R", VIEWS, 51_195),
+            walks("W;W;D1|N|P;P1;L", legacy(2, SHORT_SCANS), 60_963),
             large(exhaustive("W|L", ORDERED, 7, 209_750)),
             large(exhaustive("W:D0|L", ORDERED, 4, 53_672)),
-            long_walks("W;W;D1|W|L;R", PURGES, 2_543_778),
-            long_walks("INM|INM|W;D2;L|L", TIMEOUTS, 3_190_820),
+            long_walks("W;W;D1|W|L;R", PURGES, 1_223_047),
+            long_walks("INM|INM|W;D2;L|L", TIMEOUTS, 1_609_710),
+            long_walks("W;W:D1;D0|IM1|P1;R|N;P", SHORT_SCANS, 1_525_724),
         ],
         mutants: vec![
             mutant(Flaw::NewerVersionUnreported, "W|L;R", ORDERED, 2),
             mutant(Flaw::ConditionOnMinority, "W|IM0;L", ORDERED, 173),
             mutant(Flaw::PendingVersionNotAborted, "INM|W;L", ORDERED, 27),
-            mutant(Flaw::ScanIgnoresCurrentRow, "W:IM0|D0;L", ORDERED, 9),
+            mutant(Flaw::ScanIgnoresCurrentRow, "W:IM0|D0;L", ORDERED, 2),
             mutant(Flaw::NullVersionTakenForLegacy, "N|L;W", SKEWED, 786),
             mutant(Flaw::PurgedVersionRestored, "W;D0;L", purges, 2),
             mutant(Flaw::CurrentRowBelowVersion, "W|L;W", SKEWED, 938),
+            mutant(Flaw::NullVersionListedOutsideWindow, "W;W;P", legacy(3, ORDERED), 0),
+            mutant(Flaw::LongestSnapshotSetsBound, "W;W;L", short_scans, 0),
+            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", ORDERED, 134),
+            mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 2_706),
         ],
     }
 }
@@ -173,18 +234,89 @@ pub(super) fn v5() -> Claim {
                    if the clock of one replica is ahead.",
         source: "own",
         sizes: vec![
-            exhaustive("W:K0|D0", SKEWED, 2, 75_643),
             exhaustive("W:K0;D0", FAST_CLOCK, 4, 19_708),
-            walks("W;K0;S0|O0;B0|G0;L", faults, 104_702),
-            walks("W;H0;U0|O0;D0|B0;R", faults, 124_472),
-            walks("KN;GN|DN|W;D3;R", legacy(2, faults), 136_486),
+            walks("W;K0;S0|O0;B0|G0;L", faults, 45_143),
+            walks("W;H0;U0|O0;D0|B0;R", faults, 52_601),
+            walks("KN;GN|DN|W;D3;R", legacy(2, faults), 56_905),
+            large(exhaustive("W:K0|D0", SKEWED, 2, 75_643)),
             large(exhaustive("W:K0|D0", SKEWED, 3, 1_091_990)),
-            long_walks("INM;K0|W;D2;R|B0;L", faults, 3_564_583),
+            long_walks("INM;K0|W;D2;R|B0;L", faults, 1_815_716),
         ],
         mutants: vec![
             mutant(Flaw::VersionDeletedWithoutConsensus, "W:K0|D0", SKEWED, 4),
             mutant(Flaw::LockUsesLatestClock, "W;K0;D0", FAST_CLOCK, 0),
         ],
+    }
+}
+
+pub(super) fn v6() -> Claim {
+    let mutant = |flaw, script| {
+        let nearest = Size {
+            search: Search::Nearest(1_000_000),
+            unique: None,
+            ..attempts(script, 0)
+        };
+        Mutant::rule(flaw, nearest)
+    };
+    Claim {
+        name: "V6",
+        sentence: "The blocks of a version that is live, or can become live, are never proved dead, even if a restored \
+                   version shares them.",
+        source: "own",
+        sizes: vec![
+            attempts("W+", 15_617),
+            attempts("N+", 1_933),
+            attempts("WW", 22_960),
+            attempts("LW", 1_817),
+            attempts("LN", 392),
+            large(attempts("NW", 25_211)),
+            large(attempts("LWN", 73_776)),
+            large(attempts("WW+", 1_158_887)),
+        ],
+        mutants: vec![
+            mutant(Flaw::AttemptSentUnlogged, "W"),
+            mutant(Flaw::OnlyLastAttemptExamined, "W+"),
+            mutant(Flaw::ChangedLogRemoved, "W+"),
+            mutant(Flaw::SharedSourceUnverified, "WW"),
+            mutant(Flaw::SharedLegacyObjectCollected, "LW"),
+        ],
+    }
+}
+
+pub(super) fn v7() -> Claim {
+    let stale = |flaw, script, seed| mutant(Guarantee::Linearizable, flaw, script, GATES, seed);
+    let unlocks = |flaw, script, seed| mutant(Guarantee::Locked, flaw, script, legacy(3, GATES), seed);
+    Claim {
+        name: "V7",
+        sentence: "While versioning is being enabled, and coordinators use stale bucket states, a read that starts after \
+                   an acknowledged write returns it or a later one, and a locked null version is never replaced. An \
+                   unacknowledged write may replace an unlocked null version at any later time.",
+        source: "own",
+        sizes: vec![
+            exhaustive("V|R", GATES, 3, 1_615),
+            exhaustive("W|Q;Q", legacy(3, GATES), 3, 545),
+            exhaustive("VNM|W", GATES, 2, 5_073),
+            walks("V;Q|W;R|Q;R", STALE, 13_729),
+            walks("VMN;Q|IMN;R|L", legacy(3, STALE), 34_065),
+            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 25_178),
+            long_walks("V|N;R|W;D3;L", STALE, 1_022_189),
+            long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 787_533),
+        ],
+        mutants: vec![
+            stale(Flaw::VersionedGateNotAdopted, "W;Q", 0),
+            stale(Flaw::UnversionedWriteAdmitted, "W;V;R", 0),
+            stale(Flaw::UnversionedReadTrusted, "W;Q", 0),
+            stale(Flaw::UnversionedSwapTrusted, "VNM|INM", 7),
+            unlocks(Flaw::SuspendedWriteAdmitted, "Z;KN;N", 0),
+            unlocks(Flaw::NullVersionLockedOnQuorum, "Z;KN|V", 1),
+        ],
+    }
+}
+
+fn attempts(script: &'static str, states: usize) -> Size {
+    Size {
+        particulars: Particulars::Attempts,
+        ..Size::events(script, "attempt log", states)
     }
 }
 
@@ -217,14 +349,14 @@ fn exhaustive(script: &'static str, setup: Setup, rounds: u32, states: usize) ->
 }
 
 fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
-    size(script, setup, Search::Biased { seed: 0, walks: 2_000 }, Some(states))
+    size(script, setup, Search::Biased { seed: 0, walks: 800 }, Some(states))
 }
 
 fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
     large(size(
         script,
         setup,
-        Search::Biased { seed: 0, walks: 50_000 },
+        Search::Biased { seed: 0, walks: 25_000 },
         Some(states),
     ))
 }

@@ -3,8 +3,8 @@
 use trellis_model::claim::{self, Claim, Effort, Particulars};
 use trellis_model::search::check::Search;
 
-fn claims() -> [Claim; 5] {
-    ["V1", "V2", "V3", "V4", "V5"].map(|name| claim::find(name).expect("a claim of that name"))
+fn claims() -> [Claim; 6] {
+    ["V1", "V2", "V3", "V4", "V5", "V7"].map(|name| claim::find(name).expect("a claim of that name"))
 }
 
 /// After a change to the protocol or the walks, `cargo model mutants NAME` prints the new seed.

@@ -1,13 +1,14 @@
-//! Object versioning and Object Lock on the [register](crate::register) protocol (claims V1 to V5).
+//! Object versioning and Object Lock on the [register](crate::register) protocol (claims V1 to V7).
 //!
-//! The node does not run this protocol yet.
+//! Nodes run this protocol for every key of a bucket that has ever had versioning. [`attempts`] keeps the blocks of
+//! versions (V6), [`page`] lists across keys, and the [gate](crate::gate) orders changes of the versioning state (V7).
 //!
 //! # Rows
 //!
 //! All rows of a key are stored on the same replicas, and each is an ordinary register.
 //!
-//! - Each version has a *version row*. After its creation, the row changes only by consensus: activation, deletion and lock
-//!   changes. The null version has one row, which a PUT replaces while versioning is suspended.
+//! - Each version has a *version row*. After its creation, the row changes only by consensus: activation, deletion, and
+//!   changes of the lock or the payload. The null version has one row, which a PUT replaces while versioning is suspended.
 //! - The *current row* holds a copy of the current version. It orders PUTs, and conditions are evaluated on it.
 //!
 //! A version's *creation stamp* is the stamp of the attempt that wrote it. It determines the version's position and, except
@@ -23,10 +24,10 @@
 //!
 //! | Claim | Statement |
 //! |---|---|
-//! | V1 | PUT, conditional PUT, GET, GET by ID, DELETE by ID and lock changes are linearizable. An acknowledged PUT adds a version that is current at its linearization point. |
+//! | V1 | PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of the lock or the payload are linearizable. An acknowledged PUT adds a version that is current at its linearization point. |
 //! | V2 | A version that was acknowledged or returned stays live on every quorum, until it is deleted by ID or, for the null version, replaced. |
 //! | V3 | If one PUT is acknowledged before another starts, the second version is newer, regardless of clocks. |
-//! | V4 | A listing of a key's versions is linearizable together with the operations of V1. |
+//! | V4 | A listing of a [`Window`] of a key's versions is linearizable together with the operations of V1. |
 //! | V5 | A version whose lock was acknowledged is not deleted while the lock applies, even if one replica's clock is ahead. |
 //!
 //! **An unacknowledged attempt of an unconditional PUT can add a version**, at any later time and in the position of its
@@ -35,17 +36,21 @@
 //! version Y, and C is unreachable. Either A and C acknowledged X before Y was written, or X came later from a slow clock
 //! and was rejected by B and C. A reader cannot distinguish these cases, and must keep X.
 //!
+//! A conditional PUT of the null version can take effect late in the same way, but only if its outcome is unknown and a PUT
+//! with versioning enabled has overtaken it.
+//!
 //! # Replicas
 //!
 //! [`KeyRows::serve`] adds three rules to [`Cell::serve`](crate::register::Cell::serve).
 //!
 //! 1. **Both rows or neither.** When the current row accepts a version, the replica creates the version's row in the same
-//!    transaction, unless that row already holds something newer. If either register rejects the value, nothing changes.
+//!    transaction, unless that row already holds something newer. If either register rejects a new version, nothing changes.
 //!    The row is created under the creation stamp, not under the current row's ballot, so it can never supersede a deletion
-//!    or a lock.
+//!    or a lock. Under a later ballot, the current row can accept the value alone, so it can always be settled. A pending
+//!    null version leaves its row unchanged until a `Write` of the same value activates it.
 //! 2. **Agreement.** Every response about the current row states whether that row [agrees](KeyRows::agrees) with the
-//!    replica's version rows. A deletion changes only a version row, but its quorum intersects that of every later reader.
-//!    No other operation therefore needs to be atomic across two registers.
+//!    replica's version rows. A deletion or a change affects only a version row, but its quorum intersects that of every
+//!    later reader. No other operation therefore needs to be atomic across two registers.
 //! 3. **Promises for a missing row or for the null version exceed the current row's ballot.** Such a promise rejects every
 //!    delayed PUT that is ordered before the current version.
 //!
@@ -57,15 +62,20 @@
 //! |---|---|---|
 //! | [`Put`](Command::Put), [`PutNull`](Command::PutNull) | 1 | Write the current row. After a rejection, write a new version under a higher stamp. |
 //! | [`PutIf`](Command::PutIf) | 3, or 1 if the condition fails | Collect promises for the current row, which must be identical and report agreement. Propose the version, which creates its row as *pending*. Once the proposal is chosen, make the row live. |
+//! | [`PutNullIf`](Command::PutNullIf) | 4, or 2 if the condition fails | Collect promises for the null version's row, propose as `PutIf` does under the same ballot, and then write that row. |
 //! | [`Get`](Command::Get) | 1 | Read the current row. If any response reports disagreement, reconcile. |
 //! | [`GetVersion`](Command::GetVersion) | 1 | Read the version's row. For the null version, scan the key instead, and fetch an inline body in a second round trip. |
-//! | [`DeleteVersion`](Command::DeleteVersion), [`ChangeLock`](Command::ChangeLock) | 2, or 1 if denied | Compare-and-swap on the version's row, subject to the [`lock`] rules. |
-//! | [`List`](Command::List), [`Reconcile`](Command::Reconcile) | 1 | Scan the key on a quorum, and [`reconcile`] until it is consistent. |
+//! | [`DeleteVersion`](Command::DeleteVersion), [`DeleteVersionIf`](Command::DeleteVersionIf), [`ChangeLock`](Command::ChangeLock), [`Amend`](Command::Amend) | 2, or 1 if rejected for a stamped version | Compare-and-swap on the version's row, subject to the [`lock`] rules. |
+//! | [`List`](Command::List) | 1 | Scan the window on a quorum, and [`reconcile`] until it is consistent. |
+//! | [`Reconcile`](Command::Reconcile) | 1 | The same for the rows down to the newest live version. The window starts with 8 rows, and moves down and grows to 1,000 rows while it holds only tombstones. |
 //! | [`Retract`](Command::Retract) | 2 | Write a tombstone to the row of a rejected attempt if a quorum of promises reports that row as missing. |
 //!
 //! The row of a conditional PUT starts as pending because its proposal can lose, and the loser's row must not be mistaken
 //! for a version. Reconciliation activates a pending version if the current row has chosen it, and otherwise aborts it. The
 //! writer of an aborted version reports an unknown outcome.
+//!
+//! A retry of a conditional PUT under the same operation ID returns the version of the earlier request, as long as the
+//! current row still holds that request's value. Otherwise, its condition is evaluated again.
 //!
 //! # Guards
 //!
@@ -95,16 +105,25 @@
 //! | `CurrentRowBelowVersion` | A later PUT is ordered before the current version. |
 //! | `MissingRowPromisedBelowCurrent`, `NullRowPromisedBelowCurrent` | A delayed PUT that is ordered before a deletion of the null version survives that deletion. |
 //! | `LockUsesLatestClock` | One fast clock ends a retention period early. |
+//! | `SettleNeedsVersionRow` | A new owner cannot settle a current row whose version is below its floor, and never finishes its sync. |
+//! | `SettledProposalActivated` | A listing omits a proposal that was settled without its row, and that is later acknowledged in an older position. |
+//! | `StaleCopyUnreported` | GET returns a lock or a payload whose change was acknowledged. |
+//! | `CopyIgnoresRevision` | GET returns the values that an incomplete change restores, and a later GET returns those that it replaces. |
+//! | `NullVersionListedOutsideWindow` | A page lists the null version before newer versions. |
+//! | `LongestSnapshotSetsBound` | A listing skips the versions that one replica did not examine. |
+//! | `DeletionIgnoresCondition` | A conditional DELETE by ID removes a version that has changed. |
+//! | `NullRowNotReserved` | A deletion of the null version and an `If-Match` on it both succeed, and the new version survives. |
+//! | `ProposedNullReplacesRow` | A proposal that is not chosen destroys the previous null version. |
+//! | `NullActivatedAfterCurrentRowMoved` | A listing omits a null version that is later acknowledged in an older position. |
+//! | `ProposedNullNotFenced`, `NullRefusalUnsettled` | A null version on a minority appears after its condition has ceased to hold. |
+//! | `ActivatedNullRepeated` | One conditional PUT takes effect twice. |
 //!
 //! # Limits
 //!
-//! - A conditional PUT cannot write the null version, so it is not available while versioning is suspended. Its pending row
-//!   would replace the previous null version before the proposal was chosen.
-//! - A scan returns all rows of the key. There is no pagination, and no listing across keys.
+//! - Each window is a separate snapshot, so the pages of a listing need not reflect the same instant.
 //! - Progress is not guaranteed. Concurrent writes can make reconciliation repeat until the deadline.
-//! - Changes of a bucket's versioning state are not part of this module. The caller chooses between `Put` and `PutNull`, and
-//!   must not issue `PutNull` in a bucket with Object Lock, because it replaces the null version regardless of its lock. For
-//!   the same reason, a legacy version may be locked only when no unversioned write can still take effect.
+//! - The caller chooses between `Put` and `PutNull`, and must not issue `PutNull` or `PutNullIf` in a bucket with Object Lock,
+//!   because they replace the null version regardless of its lock. The [gate](crate::gate) rejects stale coordinators.
 
 pub mod attempts;
 mod change;

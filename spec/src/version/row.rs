@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lock::{DefaultRetention, Lock};
+use crate::block::Names;
 use crate::flaw::{Flaw, Rules};
 use crate::register::{Accepted, Content, OpId, Value};
 use crate::stamp::Stamp;
@@ -202,6 +203,12 @@ impl<P: Value> Value for Version<P> {
 
     fn is_whole(&self) -> bool {
         self.body.object().is_none_or(Value::is_whole)
+    }
+}
+
+impl<P: Names> Names for Version<P> {
+    fn names(&self, version: crate::row::VersionId) -> bool {
+        self.body.object().is_some_and(|object| object.names(version))
     }
 }
 

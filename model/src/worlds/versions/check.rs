@@ -2,7 +2,7 @@
 
 use trellis_spec::register::Accepted;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::lock::{Bypass, LockChange, Mode};
+use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode};
 use trellis_spec::version::{Outcome, RowId, Version, VersionId};
 
 use super::history::{Listings, is_linearizable};
@@ -22,7 +22,7 @@ pub enum Guarantee {
     Ordered,
     /// V4: the history is linearizable, including listings.
     AtomicListing,
-    /// V5: a version with an acknowledged lock is live on every quorum, unless a client lifts or bypasses the lock.
+    /// V5: a version with an acknowledged lock is live and locked on every quorum, unless a client lifts or bypasses the lock.
     Locked,
     /// V2: a new owner can settle any row of the key, regardless of the rows that it has obtained so far.
     Syncable,
@@ -76,8 +76,10 @@ impl VersionWorld {
     fn keeps_known_versions(&self, state: &State) -> bool {
         let is_kept = |id: VersionId, stamp: Stamp| {
             let may_remove = |(kind, call): (Kind, &Call)| {
-                let replaces = id == VersionId::Null && call.attempts.iter().any(|attempt| *attempt > stamp);
-                (matches!(kind, Kind::Delete(..)) && call.target == Some(id)) || (kind.writes_null() && replaces)
+                let is_null = id == VersionId::Null;
+                let replaces = call.attempts.iter().any(|attempt| *attempt > stamp);
+                (matches!(kind, Kind::Delete(..)) && call.target == Some(id))
+                    || (is_null && (kind.writes_legacy() || (kind.writes_null() && replaces)))
             };
             self.started(state).any(may_remove) || is_on_every_quorum(state, id, |stored| stored.stamp == stamp)
         };
@@ -104,14 +106,14 @@ impl VersionWorld {
                     retention.until_ms > NOW_MS && !is_overridden
                 }),
             };
-            !is_binding || is_on_every_quorum(state, id, |_| true)
+            !is_binding || is_on_every_quorum(state, id, |stored| stored.lock != Lock::default())
         })
     }
 }
 
 /// The ID of the version that an operation of this kind writes under a stamp.
 pub(super) fn version_id(kind: Kind, stamp: Stamp) -> VersionId {
-    match kind.writes_null() {
+    match kind.writes_null() || kind.writes_legacy() {
         true => VersionId::Null,
         false => VersionId::Stamped(stamp),
     }

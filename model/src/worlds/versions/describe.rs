@@ -4,8 +4,9 @@ use trellis_spec::register::{self, Accepted};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Outcome, Request, RowId, Version, VersionId};
 
+use super::replica::Replica;
 use super::script::Object;
-use super::state::{Replica, State};
+use super::state::State;
 use super::{Action, VersionWorld};
 
 impl VersionWorld {
@@ -113,7 +114,8 @@ fn rows(replica: &Replica) -> String {
         }
     });
     let floor = (replica.floor != Stamp::ZERO).then(|| format!("floor = {}", stamp(replica.floor)));
-    cells.chain(floor).collect::<Vec<_>>().join("; ")
+    let gate = (replica.gate.gate.is_versioned()).then(|| format!("gate = {:?}", replica.gate.gate));
+    cells.chain(floor).chain(gate).collect::<Vec<_>>().join("; ")
 }
 
 fn request(request: &Request<Object>) -> String {

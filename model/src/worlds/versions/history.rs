@@ -3,7 +3,8 @@
 //! The state of the key is a set of versions, and the current version is the one with the highest stamp. An acknowledged
 //! PUT adds a version that becomes current. An unacknowledged attempt of an unconditional PUT may add its version at any
 //! time after the PUT started, in the position of its stamp. So may a conditional PUT of the null version whose outcome is
-//! unknown, if an unconditional PUT overtook it. Any other operation with an unknown outcome takes effect at most once.
+//! unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace the null version at any
+//! time. Any other operation with an unknown outcome takes effect at most once.
 //! The lock rules are restated here, so that they are checked against the implementation in `spec`.
 
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode};
 use trellis_spec::version::{self, Body, Listed, Outcome, Version, VersionId};
 
 use super::check::version_id;
-use super::script::{Kind, NOW_MS, Object};
+use super::script::{Kind, NOW_MS, Object, Unversioned};
 use super::state::{Call, State};
 use super::{REPLICAS, VersionWorld};
 
@@ -101,7 +102,7 @@ fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<
     let may_take_effect = matches!(outcome, None | Some(Outcome::Unknown));
     let version = |stamp: Stamp| Version {
         id: version_id(kind, stamp),
-        stamp,
+        stamp: if kind.writes_legacy() { Stamp::ZERO } else { stamp },
         state: version::State::Live,
         body: match kind == Kind::PutMarker {
             true => Body::DeleteMarker,
@@ -110,9 +111,13 @@ fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<
         lock: Lock::default(),
         revision: 0,
     };
-    let mut add = |stamp: Option<Stamp>, response, op| {
+    let mut add = |stamp: Option<Stamp>, response: Option<_>, op| {
         events.push(Event {
-            kind,
+            // Once a conditional unversioned PUT is left on a minority, its condition is not evaluated again.
+            kind: match kind.writes_legacy() && response.is_none() {
+                true => Kind::Unversioned(Unversioned::Put),
+                false => kind,
+            },
             target: call.target,
             version: stamp.map(version),
             response,
@@ -120,16 +125,28 @@ fn add_events<'a>(op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<
             after: call.after,
         });
     };
-    if response.is_some() && !matches!(kind, Kind::Retract(_) | Kind::Settle(_)) {
-        add(call.acknowledged(), response, 1 << op);
+    let is_legacy_ack = kind.writes_legacy() && response == Some(&Outcome::Completed);
+    let created = call
+        .created()
+        .or(call.attempts.last().copied().filter(|_| is_legacy_ack));
+    if response.is_some() && !matches!(kind, Kind::Retract(_) | Kind::Settle(_) | Kind::PrepareNullLock) {
+        add(created, response, 1 << op);
     }
-    let unacknowledged = call.attempts.iter().filter(|stamp| Some(**stamp) != call.created());
+    let unacknowledged = call.attempts.iter().filter(|stamp| Some(**stamp) != created);
     match kind {
         Kind::Put | Kind::PutMarker | Kind::PutNull => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
+        Kind::Unversioned(Unversioned::Put) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
         _ if !may_take_effect => {}
+        Kind::Unversioned(_) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
         Kind::PutIf(_) | Kind::PutNullIf(_) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 1 << op)),
         Kind::Delete(..) | Kind::Lock(..) | Kind::Amend(_) => add(None, None, 1 << op),
-        Kind::Get | Kind::GetVersion(_) | Kind::List | Kind::Page(_) | Kind::Retract(_) | Kind::Settle(_) => {}
+        Kind::Get
+        | Kind::GetVersion(_)
+        | Kind::List
+        | Kind::Page(_)
+        | Kind::Retract(_)
+        | Kind::Settle(_)
+        | Kind::PrepareNullLock => {}
     }
 }
 
@@ -172,13 +189,16 @@ impl Event<'_> {
         let target = key.iter().position(|version| Some(version.id) == self.target);
         let current = key.first().and_then(|current| current.body.object());
         Some(match (self.kind, target) {
-            (Kind::PutIf(expect) | Kind::PutNullIf(expect), _) if current != expect.0.as_ref() => {
+            (Kind::PutIf(expect) | Kind::PutNullIf(expect) | Kind::Unversioned(Unversioned::PutIf(expect)), _)
+                if current != expect.0.as_ref() =>
+            {
                 Outcome::PreconditionFailed(key.first().cloned())
             }
             (Kind::Put | Kind::PutMarker | Kind::PutNull | Kind::PutIf(_) | Kind::PutNullIf(_), _) => {
                 return self.insert(key);
             }
-            (Kind::Get, _) => Outcome::Found(key.first().cloned()),
+            (Kind::Unversioned(Unversioned::Put | Unversioned::PutIf(_)), _) => return self.insert_legacy(key),
+            (Kind::Get | Kind::Unversioned(Unversioned::Get), _) => Outcome::Found(key.first().cloned()),
             (Kind::GetVersion(_), _) => Outcome::Found(target.map(|at| key[at].clone())),
             (Kind::List | Kind::Page(_), _) => return self.list(key),
             (Kind::Delete(_, _, Some(expect)), Some(at)) if key[at].body.object() != expect.0.as_ref() => {
@@ -191,7 +211,7 @@ impl Event<'_> {
             (Kind::Lock(_, change), Some(at)) => change_lock(&mut key[at], change),
             (Kind::Amend(_), Some(at)) => amend(&mut key[at]),
             (Kind::Lock(..) | Kind::Amend(_), None) => Outcome::NoSuchVersion,
-            (Kind::Retract(_) | Kind::Settle(_), _) => Outcome::Completed,
+            (Kind::Retract(_) | Kind::Settle(_) | Kind::PrepareNullLock, _) => Outcome::Completed,
         })
     }
 
@@ -211,6 +231,17 @@ impl Event<'_> {
             current: key.first().map(|current| current.stamp),
             bound,
         }))
+    }
+
+    /// An acknowledged unversioned PUT precedes every versioned write.
+    fn insert_legacy(&self, key: &mut Key) -> Option<Outcome<Object>> {
+        let new = self.version.clone()?;
+        if self.response.is_some() && !key.iter().all(Version::is_legacy) {
+            return None;
+        }
+        key.retain(|old| old.id != VersionId::Null);
+        key.push(new);
+        Some(Outcome::Completed)
     }
 
     fn insert(&self, key: &mut Key) -> Option<Outcome<Object>> {

@@ -11,7 +11,9 @@ use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::version::{Input, RowId, Step};
 
 use super::check::Guarantee;
-use super::state::{State, serve};
+use super::gate::Sender;
+use super::replica::serve;
+use super::state::State;
 use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
 use crate::worlds::rules::Less;
@@ -115,6 +117,11 @@ pub(super) fn sync_row(state: &mut State, at: usize, excluded: usize) {
     }
 }
 
+/// A quorum that consists of every one of these replicas.
+pub(super) fn all_of(replicas: impl IntoIterator<Item = usize>) -> ReplicaSets {
+    ReplicaSets::new(replicas.into_iter().map(|at| vec![NodeId(at as u64)]).collect())
+}
+
 fn adopt_floors(state: &mut State, sources: &[usize]) {
     let floors = sources.iter().chain(&[NEW_OWNER]).map(|at| state.replicas[*at].floor);
     let floor = floors.max().unwrap_or_default();
@@ -124,15 +131,15 @@ fn adopt_floors(state: &mut State, sources: &[usize]) {
 /// Settles a row on both sources and the new owner, and returns whether that succeeded.
 fn settle(state: &mut State, row: RowId, [one, other]: [usize; 2]) -> bool {
     let replicas = [one, other, NEW_OWNER];
-    let each = replicas.map(|at| [NodeId(at as u64)].into_iter().collect());
-    let mut task = Task::settle(row, ReplicaSets::new(each.into()));
+    let mut task = Task::settle(row, all_of(replicas));
     let mut step = task.on(Input::Start(state.transition.issuer.issue(0, Stamp::ZERO)));
     loop {
         step = match step {
             Step::Done(_) => return true,
             Step::NeedStamp { above, .. } => task.on(Input::Stamp(state.transition.issuer.issue(0, above))),
             Step::Send { round, request, .. } if round <= SETTLE_ROUNDS_MAX => {
-                let responses = replicas.map(|at| (at, serve(&mut state.replicas[at], &request, false)));
+                let responses =
+                    replicas.map(|at| (at, serve(&mut state.replicas[at], Sender::Ungated, &request, false)));
                 let inputs = responses.map(|(at, response)| Input::Response(round, NodeId(at as u64), response));
                 let mut steps = inputs.into_iter().map(|input| task.on(input));
                 steps.find(|step| *step != Step::Wait).unwrap_or(Step::Wait)

@@ -7,10 +7,13 @@
 //! All sizes and mutants share one instantiation of the protocol, because [`Less`](super::rules::Less) selects the
 //! missing guard at run time.
 
+pub mod attempts;
 mod check;
 mod describe;
+mod gate;
 mod history;
 mod layout;
+mod replica;
 pub mod script;
 mod state;
 mod task;
@@ -59,6 +62,8 @@ pub struct Setup {
     pub syncs: bool,
     /// The second replica cuts every scan short after one row.
     pub cuts_scans: bool,
+    /// Replicas have gates, and versioning is being enabled.
+    pub has_gates: bool,
     /// The clock of the first replica is past the end of every retention period.
     pub has_fast_clock: bool,
     /// The number of replicas that hold an object from before versioning was enabled.
@@ -136,6 +141,7 @@ impl fmt::Display for Setup {
             (self.crashes, "crashes"),
             (self.purges, "purges"),
             (self.changes_view, "two layouts"),
+            (self.has_gates, "gates"),
             (self.syncs, "sync"),
             (self.cuts_scans, "short scans"),
             (self.has_fast_clock, "fast clock"),
@@ -207,7 +213,13 @@ impl VersionWorld {
     /// Whether swapping this replica with an earlier one leaves the state unchanged. Delivering a request to either then
     /// leads to symmetric states, so only the earlier one is explored.
     fn has_earlier_twin(&self, state: &State, replica: usize) -> bool {
-        let late = |to: usize| state.late.iter().filter(move |late| late.0 == to).map(|late| &late.1);
+        let late = |to: usize| {
+            state
+                .late
+                .iter()
+                .filter(move |late| late.0 == to)
+                .map(|late| (&late.1, late.2))
+        };
         let is_twin = |other: usize| {
             let both = 1 << replica | 1 << other;
             let mut coordinators = state.calls.iter().filter_map(|call| call.coordinator());

@@ -18,6 +18,8 @@
 //! | `H`*n*, `U`*n* | Place or remove a legal hold |
 //! | `T`*n* | Retract the first rejected attempt of operation *n* |
 //! | `F`*n*, `FC` | Settle the row of the first attempt of operation *n*, or the current row, as maintenance does |
+//! | `V`, `VNM`, `VM`*n*, `Q` | PUT, conditional PUT and GET by a coordinator that takes the bucket to be unversioned |
+//! | `Z` | Reconcile the key before the null version is locked. The next operation runs only if this one succeeds. |
 //!
 //! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a condition
 //! the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations that end in
@@ -65,6 +67,15 @@ pub(super) enum Kind {
     Retract(usize),
     /// Settles a version row, or the current row.
     Settle(Option<Target>),
+    Unversioned(Unversioned),
+    PrepareNullLock,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unversioned {
+    Put,
+    PutIf(Expect),
+    Get,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -139,6 +150,10 @@ impl Kind {
         matches!(self, Kind::PutNull | Kind::PutNullIf(_))
     }
 
+    pub(super) fn writes_legacy(self) -> bool {
+        matches!(self, Kind::Unversioned(Unversioned::Put | Unversioned::PutIf(_)))
+    }
+
     pub(super) fn is_listing(self) -> bool {
         matches!(self, Kind::List | Kind::Page(_))
     }
@@ -160,6 +175,11 @@ impl Kind {
             ("IM", _) => target.and(Some(Kind::PutIf(expect)))?,
             ("CN", "M") => Kind::PutNullIf(Expect(None)),
             ("CM", _) => target.and(Some(Kind::PutNullIf(expect)))?,
+            ("", "V") => Kind::Unversioned(Unversioned::Put),
+            ("VN", "M") => Kind::Unversioned(Unversioned::PutIf(Expect(None))),
+            ("VM", _) => target.and(Some(Kind::Unversioned(Unversioned::PutIf(expect))))?,
+            ("", "Q") => Kind::Unversioned(Unversioned::Get),
+            ("", "Z") => Kind::PrepareNullLock,
             ("", "P") => Kind::Page(None),
             ("P", _) => Kind::Page(Some(target?)),
             ("A", _) => Kind::Amend(target?),

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use trellis_spec::gate::null_lock_needs_all_replicas;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{self, Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::{self, Fetch, OpId};
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::tombstone;
 use trellis_spec::version::{
-    Body, Command, Input, KeyRows, NewVersion, Outcome, Request, Response, RowId, Step, Version, VersionId, Window,
+    Body, Command, Input, NewVersion, Outcome, Request, Response, RowId, Step, Version, VersionId, Window,
 };
 
 use super::check::Guarantee;
-use super::layout::{Transition, View, sync_row};
-use super::script::{Expect, Kind, NOW_MS, Object, RETAIN_UNTIL_MS, Target};
+use super::gate::{Sender, StaleOperation};
+use super::layout::{Transition, View, all_of, sync_row};
+use super::replica::{Replica, serve};
+use super::script::{Expect, Kind, Object, Target};
 use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
 use crate::worlds::rules::Less;
@@ -23,20 +26,11 @@ pub struct State {
     pub(super) replicas: Vec<Arc<Replica>>,
     pub(super) calls: Vec<Call>,
     /// Requests of finished rounds that can still reach a replica, sorted.
-    pub(super) late: Vec<(usize, Arc<Request<Object>>)>,
+    pub(super) late: Vec<(usize, Arc<Request<Object>>, Sender)>,
     /// The tombstones that all replicas have held at the same time, sorted.
     pub(super) purgeable: Vec<(RowId, Stamp)>,
     pub(super) transition: Transition,
     pub(super) violated: Option<Guarantee>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Replica {
-    pub(super) rows: KeyRows<Object>,
-    pub(super) floor: Stamp,
-    clock_ms: u64,
-    /// Whether it returns only one stamped row per scan.
-    cuts_scans: bool,
 }
 
 /// One operation of the script, and what the history records about it.
@@ -45,7 +39,7 @@ pub(super) struct Call {
     /// The operations that had finished when this one started, as a bit set.
     pub(super) after: u16,
     pub(super) target: Option<VersionId>,
-    /// The creation stamps of the versions that it has sent.
+    /// The creation stamps of the versions that it has sent, or the ballots of an unversioned PUT.
     pub(super) attempts: Vec<Stamp>,
     /// Its first rejected attempt.
     rejected: Option<Stamp>,
@@ -69,46 +63,6 @@ pub(super) struct Coordinator {
     /// The replicas whose response to the request is outstanding, as a bit set.
     pub(super) outstanding: u8,
     pub(super) view: View,
-}
-
-impl Replica {
-    pub(super) fn cell(&self, row: RowId) -> Option<&Cell<Version<Object>>> {
-        match row {
-            RowId::Current => Some(&self.rows.current),
-            RowId::Version(id) => self.rows.versions.get(&id),
-        }
-    }
-
-    pub(super) fn set(&mut self, row: RowId, cell: Option<Cell<Version<Object>>>) {
-        match (row, cell) {
-            (RowId::Current, cell) => self.rows.current = cell.unwrap_or_default(),
-            (RowId::Version(id), Some(cell)) => _ = self.rows.versions.insert(id, cell),
-            (RowId::Version(id), None) => _ = self.rows.versions.remove(&id),
-        }
-    }
-
-    pub(super) fn row_ids(&self) -> impl Iterator<Item = RowId> {
-        let versions = self.rows.versions.keys().copied().map(RowId::Version);
-        versions.chain([RowId::Current])
-    }
-
-    /// Whether a request can change this replica, now or later. Promises and floors never fall.
-    pub(super) fn can_be_changed_by(&self, request: &Request<Object>) -> bool {
-        let Request::Row(row, request) = request else {
-            return false;
-        };
-        let (promised, stored) = (self.cell(*row)).map_or_else(Default::default, |cell| (cell.promised, cell.ballot()));
-        match request {
-            register::Request::Read(_) => false,
-            register::Request::Prepare { ballot, .. } => *ballot > promised,
-            register::Request::Write(new) | register::Request::WriteBack(new) | register::Request::Accept(new) => {
-                // The activation of a null version changes that version's row, although it addresses the current row.
-                let is_activation = matches!(request, register::Request::Write(_))
-                    && new.content.live().is_some_and(|version| !version.is_live());
-                is_activation || (new.ballot >= promised && new.ballot > stored)
-            }
-        }
-    }
 }
 
 impl Call {
@@ -177,27 +131,6 @@ impl State {
 impl VersionWorld {
     /// The state after the prelude. `ranks` orders the coordinators' clocks.
     pub(super) fn initial_state(&self, ranks: &[u64]) -> State {
-        let replica = |at: usize| {
-            let mut rows = KeyRows::default();
-            if at < self.setup.legacy_replicas {
-                let ballot = Stamp::new(1, 0);
-                let accepted = Some(Accepted {
-                    ballot,
-                    op: OpId::default(),
-                    base: None,
-                    content: Content::Value(Version::legacy(Object::LEGACY)),
-                });
-                let promised = ballot;
-                rows.versions.insert(VersionId::Null, Cell { promised, accepted });
-            }
-            let is_fast = self.setup.has_fast_clock && at == 0;
-            Arc::new(Replica {
-                rows,
-                floor: Stamp::ZERO,
-                clock_ms: if is_fast { RETAIN_UNTIL_MS } else { NOW_MS },
-                cuts_scans: self.setup.cuts_scans && at == 1,
-            })
-        };
         let call = |rank: &u64| Call {
             after: 0,
             target: None,
@@ -206,7 +139,9 @@ impl VersionWorld {
             progress: Progress::Waiting(100 * (rank + 1)),
         };
         let mut state = State {
-            replicas: (0..self.nodes()).map(replica).collect(),
+            replicas: (0..self.nodes())
+                .map(|at| Arc::new(Replica::new(at, self.setup)))
+                .collect(),
             calls: ranks.iter().map(call).collect(),
             late: Vec::new(),
             purgeable: Vec::new(),
@@ -235,8 +170,24 @@ impl VersionWorld {
 
     /// Whether the client of an operation is ready to send it.
     fn is_ready(&self, state: &State, op: usize) -> bool {
-        let is_next = !self.script.lines[op].follows || state.calls[op - 1].outcome().is_some();
-        is_next && (self.command(state, op).is_some() || self.settled_row(state, op).is_some())
+        let line = self.script.lines[op];
+        let has_finished = |previous: usize| match self.script.lines[previous].kind == Kind::PrepareNullLock {
+            true => state.calls[previous].outcome() == Some(&Outcome::Completed),
+            false => state.calls[previous].outcome().is_some(),
+        };
+        let has_arguments = || {
+            matches!(line.kind, Kind::Unversioned(_))
+                || self.command(state, op).is_some()
+                || self.settled_row(state, op).is_some()
+        };
+        (!line.follows || has_finished(op - 1)) && has_arguments()
+    }
+
+    fn sender(&self, op: usize) -> Sender {
+        match self.setup.has_gates {
+            true => Sender::of(self.script.lines[op].kind),
+            false => Sender::Ungated,
+        }
     }
 
     /// The command of an operation, if its arguments are known.
@@ -263,7 +214,8 @@ impl VersionWorld {
             Kind::Amend(target) => Command::Amend(state.resolve(target)?, Expect(None)),
             Kind::Lock(target, change) => Command::ChangeLock(state.resolve(target)?, change),
             Kind::Retract(writer) => Command::Retract(state.calls.get(writer)?.rejected?),
-            Kind::Settle(_) => return None,
+            Kind::PrepareNullLock => Command::Reconcile,
+            Kind::Settle(_) | Kind::Unversioned(_) => return None,
         })
     }
 
@@ -290,8 +242,8 @@ impl VersionWorld {
             Action::DeliverAndCrash { op, replica } => self.deliver(state, op, replica, true),
             Action::LoseResponse { op, replica } => _ = self.serve_call(state, op, replica, false),
             Action::DeliverLate(at) => {
-                let (replica, request) = state.late.remove(at);
-                serve(&mut state.replicas[replica], &request, false);
+                let (replica, request, sender) = state.late.remove(at);
+                serve(&mut state.replicas[replica], sender, &request, false);
             }
             Action::Timeout(op) => self.input(state, op, Input::Timeout),
             Action::Deadline(op) => self.input(state, op, Input::Deadline),
@@ -313,7 +265,7 @@ impl VersionWorld {
             }
         }
         let replicas = &state.replicas;
-        (state.late).retain(|(replica, request)| replicas[*replica].can_be_changed_by(request));
+        (state.late).retain(|(replica, request, _)| replicas[*replica].can_be_changed_by(request));
         if self.setup.purges {
             collect_purgeable(state);
         }
@@ -335,6 +287,7 @@ impl VersionWorld {
         if let Progress::Running(coordinator) = &mut state.calls[op].progress {
             let coordinator = Arc::make_mut(coordinator);
             coordinator.outstanding &= !(1 << replica);
+            coordinator.machine.on_gate(state.replicas[replica].gate.gate);
             let input = Input::Response(coordinator.round, NodeId(replica as u64), response);
             self.input(state, op, input);
         }
@@ -347,7 +300,7 @@ impl VersionWorld {
             self.start(state, op, clock_us);
         }
         let request = &state.calls[op].coordinator()?.request;
-        Some(serve(&mut state.replicas[replica], request, crashes))
+        Some(serve(&mut state.replicas[replica], self.sender(op), request, crashes))
     }
 
     fn start(&self, state: &mut State, op: usize, clock_us: u64) {
@@ -359,10 +312,17 @@ impl VersionWorld {
                 op as u8 + 1
             }; 16],
         );
-        let machine = match (command.clone(), self.settled_row(state, op)) {
-            (Some(command), _) => Task::command(command, view.sets(), id),
-            (None, Some(row)) => Task::settle(row, view.sets()),
-            (None, None) => return,
+        let machine = match (self.script.lines[op].kind, command.clone(), self.settled_row(state, op)) {
+            (Kind::Unversioned(kind), ..) => {
+                let stale = StaleOperation::new(kind, Object(op as u8), view.sets(), id);
+                Task::Unversioned(Box::new(stale), Default::default())
+            }
+            (Kind::PrepareNullLock, Some(command), _) if null_lock_needs_all_replicas::<Less>() => {
+                Task::command(command, all_of(0..REPLICAS), id)
+            }
+            (_, Some(command), _) => Task::command(command, view.sets(), id),
+            (_, None, Some(row)) => Task::settle(row, view.sets()),
+            (_, None, None) => return,
         };
         let finished = state
             .calls
@@ -407,7 +367,7 @@ impl VersionWorld {
         let mut step = coordinator.machine.on(input);
         while step != Step::Wait {
             for replica in (0..self.nodes()).filter(|replica| coordinator.outstanding & 1 << replica != 0) {
-                let late = (replica, coordinator.request.clone());
+                let late = (replica, coordinator.request.clone(), self.sender(op));
                 if let Err(at) = state.late.binary_search(&late) {
                     state.late.insert(at, late);
                 }
@@ -424,12 +384,14 @@ impl VersionWorld {
                 }
                 // Payloads have no inline body, so every request goes to all replicas.
                 Step::Send { round, request, .. } => {
-                    let own = created_version(&request).filter(|stamp| stamp.by == coordinator.issuer.incarnation());
+                    let own = created_version(&request, self.script.lines[op].kind)
+                        .filter(|stamp| stamp.by == coordinator.issuer.incarnation());
                     call.attempts.extend(own.filter(|stamp| !call.attempts.contains(stamp)));
                     (coordinator.round, coordinator.request) = (round, Arc::new(request));
                     coordinator.outstanding = coordinator.view.replicas();
                     Step::Wait
                 }
+                Step::Done(Outcome::Gated) => Step::Done(Outcome::Unknown),
                 Step::Done(outcome) => {
                     call.progress = Progress::Done(outcome);
                     return;
@@ -438,23 +400,6 @@ impl VersionWorld {
             };
         }
     }
-}
-
-/// Serves a request. If the replica crashes after responding, it keeps only the rows of the transaction.
-pub(super) fn serve(replica: &mut Arc<Replica>, request: &Request<Object>, crashes: bool) -> Response<Object> {
-    let before = crashes.then(|| Replica::clone(replica));
-    let replica = Arc::make_mut(replica);
-    if let (Request::Scan(window), true) = (request, replica.cuts_scans) {
-        return Response::Scan(replica.rows.snapshot::<Less>(Window { limit: 1, ..*window }, None));
-    }
-    let served = replica.rows.serve::<Less>(replica.floor, replica.clock_ms, request);
-    if let Some(mut durable) = before {
-        for row in served.transaction {
-            durable.set(row, replica.cell(row).cloned());
-        }
-        *replica = durable;
-    }
-    served.response
 }
 
 fn collect_purgeable(state: &mut State) {
@@ -470,10 +415,13 @@ fn collect_purgeable(state: &mut State) {
     }
 }
 
-/// The creation stamp of the version that a request writes to the current row.
-fn created_version(request: &Request<Object>) -> Option<Stamp> {
-    let Request::Row(RowId::Current, register::Request::Write(new) | register::Request::Accept(new)) = request else {
+/// The creation stamp of the version that a request writes to the current row, or the ballot of an unversioned PUT.
+fn created_version(request: &Request<Object>, kind: Kind) -> Option<Stamp> {
+    let Request::Row(row, register::Request::Write(new) | register::Request::Accept(new)) = request else {
         return None;
     };
-    new.content.live().map(|version| version.stamp)
+    match row {
+        RowId::Current => new.content.live().map(|version| version.stamp),
+        RowId::Version(_) => kind.writes_legacy().then_some(new.ballot),
+    }
 }

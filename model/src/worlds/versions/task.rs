@@ -1,19 +1,22 @@
 //! The state machines that coordinators run, behind the interface of an [`Operation`].
 
+use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{self, OpId, Settle};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Command, Input, Operation, Outcome, Request, Response, RowId, Step, Version};
+use trellis_spec::version::{Command, Input, Operation, Outcome, Request, Response, RowId, Step, Version, VersionId};
 
+use super::gate::{StaleOperation, finish};
 use super::script::{Expect, Object};
 use crate::worlds::rules::Less;
 
-/// A client's command, or the maintenance of one row.
+/// A client's command, the maintenance of one row, or an unversioned operation with the gates that it has encountered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Task {
     Command(Box<Operation<Object, Expect, Less>>),
     Settle(RowId, Box<Settle<Version<Object>, Less>>),
+    Unversioned(Box<StaleOperation>, Gate),
 }
 
 impl Task {
@@ -29,38 +32,57 @@ impl Task {
     pub(super) fn first_rejected_attempt(&self) -> Option<Stamp> {
         match self {
             Task::Command(operation) => operation.rejected_attempts().first().copied(),
-            Task::Settle(..) => None,
+            Task::Settle(..) | Task::Unversioned(..) => None,
+        }
+    }
+
+    /// Reports the gate that accompanies a response.
+    pub(super) fn on_gate(&mut self, reported: Gate) {
+        if let Task::Unversioned(_, gate) = self {
+            *gate = gate.combined(reported);
         }
     }
 
     pub(super) fn on(&mut self, input: Input<Object>) -> Step<Object> {
-        let (row, settle) = match self {
-            Task::Command(operation) => return operation.on(input),
-            Task::Settle(row, settle) => (*row, settle),
-        };
-        let input = match input {
-            Input::Start(stamp) | Input::Stamp(stamp) => register::Input::Start(stamp),
-            Input::Response(round, from, Response::Current { reply, .. } | Response::Version { reply, .. }) => {
-                register::Input::Reply(round, from, reply)
+        match self {
+            Task::Command(operation) => operation.on(input),
+            Task::Settle(row, settle) => on_row(*row, input, |input| finish(settle.on(input), |_| Outcome::Completed)),
+            Task::Unversioned(stale, gate) => {
+                on_row(RowId::Version(VersionId::Null), input, |input| stale.on(input, *gate))
             }
-            Input::Response(_, _, Response::Scan(_)) => return Step::Wait,
-            Input::Timeout => register::Input::Patience,
-            Input::View(sets) => register::Input::View(sets),
-            Input::Deadline => return Step::Done(Outcome::Unavailable),
-        };
-        match settle.on(input) {
-            register::Step::Wait => Step::Wait,
-            register::Step::Ask(ask) => Step::Send {
-                round: ask.round,
-                audience: ask.audience,
-                request: Request::Row(row, ask.request),
-            },
-            register::Step::Again { above } => Step::NeedStamp {
-                above,
-                is_retry: true,
-                is_creation: false,
-            },
-            register::Step::Done(_) => Step::Done(Outcome::Completed),
         }
+    }
+}
+
+/// Passes an input to an attempt on one row.
+fn on_row(
+    row: RowId,
+    input: Input<Object>,
+    attempt: impl FnOnce(register::Input<Version<Object>>) -> register::Step<Version<Object>, Outcome<Object>>,
+) -> Step<Object> {
+    let input = match input {
+        Input::Start(stamp) => register::Input::Start(stamp),
+        Input::Stamp(stamp) => register::Input::Again(stamp),
+        Input::Response(round, from, Response::Current { reply, .. } | Response::Version { reply, .. }) => {
+            register::Input::Reply(round, from, reply)
+        }
+        Input::Response(_, _, Response::Scan(_)) => return Step::Wait,
+        Input::Timeout => register::Input::Patience,
+        Input::View(sets) => register::Input::View(sets),
+        Input::Deadline => register::Input::Deadline,
+    };
+    match attempt(input) {
+        register::Step::Wait => Step::Wait,
+        register::Step::Ask(ask) => Step::Send {
+            round: ask.round,
+            audience: ask.audience,
+            request: Request::Row(row, ask.request),
+        },
+        register::Step::Again { above } => Step::NeedStamp {
+            above,
+            is_retry: true,
+            is_creation: false,
+        },
+        register::Step::Done(outcome) => Step::Done(outcome),
     }
 }

@@ -1,0 +1,272 @@
+//! The [attempt log](trellis_spec::version::attempts) of one object, with its writers and both collectors.
+//!
+//! A script lists the attempts that store the object. The first writer uploads the blocks, and each later one restores the
+//! first version of the writer before it. All writers run concurrently.
+//!
+//! | Letter | Meaning |
+//! |---|---|
+//! | `W`, `N` | A writer of a stamped version, or of the null version |
+//! | `+` | The writer retries under a higher stamp, regardless of what became of its previous attempt |
+//! | `L` | In the first position: the object is from before versioning |
+//!
+//! The request of an attempt reaches each replica at any later time or never, and each version can be deleted by ID.
+//! Every other operation on a row is one step on any quorum.
+
+mod rows;
+
+use stateright::{Model, Path, Property};
+use trellis_spec::block::{Dead, Finding};
+use trellis_spec::flaw::Flaw;
+use trellis_spec::register::{Accepted, Fetch};
+use trellis_spec::row::Row;
+use trellis_spec::stamp::{Incarnation, Stamp};
+use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording, RecordingStep, must_read_log};
+use trellis_spec::version::lock::Bypass;
+use trellis_spec::version::{Command, Outcome, VersionId};
+
+use self::rows::{KEY, Log, OBJECT, Replicas, null_row};
+use super::REPLICAS;
+use crate::search::check::{Report, Search, explore};
+use crate::worlds::rules::{Less, sound, without};
+
+/// The deadline of the block references, in microseconds.
+const DEADLINE: u64 = 50;
+/// How often the log's collector runs.
+const COLLECTIONS: u64 = 2;
+
+/// The attempts of a script, and the guard that is missing, if any.
+#[derive(Clone, Debug)]
+pub struct AttemptWorld {
+    lines: Vec<Line>,
+    is_legacy: bool,
+    /// The versions that can be deleted.
+    ids: Vec<VersionId>,
+    lacks: Option<Flaw>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Line {
+    attempt: Attempt,
+    /// The version whose blocks it shares.
+    source: Option<VersionId>,
+    is_retry: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Progress {
+    Recording(Recording),
+    Sent,
+    Abandoned,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Blocks {
+    Kept,
+    /// The legacy object is dead in its row, and its log has yet to be read.
+    Unreferenced,
+    Dead,
+}
+
+/// A state of the world.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct State {
+    replicas: Replicas,
+    log: Log,
+    attempts: Vec<Progress>,
+    /// The versions that were deleted, as a bit set.
+    deleted: u8,
+    /// The log that its collector has read, and the proofs so far.
+    collection: Option<(Accepted<Row>, Vec<Dead>)>,
+    collections: u64,
+    blocks: Blocks,
+}
+
+/// One step. The last number is the replica that a request reaches, or that a quorum excludes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The writer of this attempt takes its next step.
+    Record(usize, usize),
+    /// The request of this attempt arrives.
+    Deliver(usize, usize),
+    /// A client deletes this version.
+    Delete(usize, usize),
+    /// The log's collector takes its next step.
+    CollectLog(usize),
+    /// The block collector takes its next step.
+    CollectBlocks(usize),
+}
+
+impl AttemptWorld {
+    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+        let is_legacy = script.starts_with('L');
+        let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
+        let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
+        for (at, letter) in (1..).zip(script.trim_start_matches('L').chars()) {
+            let retried = lines.last().filter(|_| letter == '+');
+            let stamp = Stamp::new(100 * at, 2 * at);
+            let id = match retried.map_or(letter == 'N', |line| line.attempt.id == VersionId::Null) {
+                true => VersionId::Null,
+                false => VersionId::Stamped(stamp),
+            };
+            lines.push(Line {
+                attempt: Attempt { id, stamp },
+                source: retried.map_or_else(|| latest.replace(id), |line| line.source),
+                is_retry: retried.is_some(),
+            });
+            ids.extend((!ids.contains(&id)).then_some(id));
+        }
+        AttemptWorld {
+            lines,
+            is_legacy,
+            ids,
+            lacks,
+        }
+    }
+
+    fn record(&self, state: &mut State, at: usize, excluded: usize) {
+        let Progress::Recording(mut recording) = state.attempts[at] else {
+            return;
+        };
+        let Line { attempt, source, .. } = self.lines[at];
+        match (recording.step::<Less>(), source) {
+            (RecordingStep::Append, _) => {
+                let swap = AttemptLog::appending(state.log.read(), OBJECT, &[attempt]);
+                let until = source.map_or(DEADLINE, |_| u64::MAX);
+                if !state.log.swap(attempt.stamp.by, swap, until) {
+                    return state.attempts[at] = Progress::Abandoned;
+                }
+                recording.on_appended();
+            }
+            (RecordingStep::VerifySource, Some(source)) => {
+                let found = (state.replicas).run(excluded, attempt.stamp.by, Command::GetVersion(source, Fetch::Head));
+                recording.on_source(matches!(found, Outcome::Found(Some(_))));
+            }
+            _ => {}
+        }
+        // Sending changes nothing until a request arrives, so it needs no step of its own.
+        state.attempts[at] = match recording.step::<Less>() {
+            RecordingStep::Append | RecordingStep::VerifySource => Progress::Recording(recording),
+            RecordingStep::Send => Progress::Sent,
+            RecordingStep::Reject => Progress::Abandoned,
+        };
+    }
+
+    fn collect_blocks(&self, state: &mut State, excluded: usize) {
+        let by = Incarnation(60);
+        let is_dead = match state.blocks {
+            Blocks::Kept if self.is_legacy => {
+                let (Finding::Dead(_), gate) = state.replicas.inquire(excluded, by, null_row(), DEADLINE) else {
+                    return;
+                };
+                state.blocks = Blocks::Unreferenced;
+                !must_read_log::<Less>(gate)
+            }
+            Blocks::Kept => state.log.proves_death(by, DEADLINE),
+            Blocks::Unreferenced => state.log.read().is_none(),
+            Blocks::Dead => true,
+        };
+        if is_dead {
+            state.blocks = Blocks::Dead;
+        }
+    }
+}
+
+/// Reads the log, examines its next attempt, or removes it. An attempt that is alive is examined again later.
+fn collect_log(state: &mut State, excluded: usize) {
+    let (address, by) = (KEY.attempt_log(OBJECT), Incarnation(40 + 2 * state.collections));
+    let Some((read, proofs)) = &mut state.collection else {
+        let read = state.log.read().filter(|_| state.collections < COLLECTIONS);
+        state.collection = read.map(|read| (read.clone(), Vec::new()));
+        return;
+    };
+    if let Some(removal) = AttemptLog::removal::<Less>(read, &address, proofs) {
+        state.log.swap(by, removal, u64::MAX);
+        (state.collection, state.collections) = (None, state.collections + 1);
+        return;
+    }
+    let log = read.content.live().and_then(Row::attempt_log);
+    let inquiries = log.map(|log| log.inquiries::<Less>(&address)).unwrap_or_default();
+    if let Some(inquiry) = inquiries.into_iter().rev().nth(proofs.len())
+        && let (Finding::Dead(proof), _) = state.replicas.inquire(excluded, by, inquiry.row, inquiry.until)
+    {
+        proofs.push(proof);
+    }
+}
+
+impl Model for AttemptWorld {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let ownership = |line: &Line| line.source.map_or(Ownership::Own, |_| Ownership::Shared);
+        vec![State {
+            replicas: Replicas::new(self.is_legacy),
+            log: Log::default(),
+            attempts: (self.lines.iter())
+                .map(|line| Progress::Recording(Recording::new(ownership(line))))
+                .collect(),
+            deleted: 0,
+            collection: None,
+            collections: 0,
+            blocks: Blocks::Kept,
+        }]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        for replica in 0..REPLICAS {
+            for (at, progress) in state.attempts.iter().enumerate() {
+                let is_next = !self.lines[at].is_retry || state.attempts[at - 1] == Progress::Sent;
+                match progress {
+                    Progress::Recording(_) if is_next => actions.push(Action::Record(at, replica)),
+                    Progress::Sent => actions.push(Action::Deliver(at, replica)),
+                    Progress::Recording(_) | Progress::Abandoned => {}
+                }
+            }
+            let undeleted = (0..self.ids.len()).filter(|at| state.deleted & 1 << at == 0);
+            let stored = undeleted.filter(|at| state.replicas.has_row(self.ids[*at]));
+            actions.extend(stored.map(|at| Action::Delete(at, replica)));
+            actions.extend([Action::CollectLog(replica), Action::CollectBlocks(replica)]);
+        }
+    }
+
+    fn next_state(&self, last: &State, action: Action) -> Option<State> {
+        self.lacks.map_or_else(sound, without).take_effect();
+        let mut next = last.clone();
+        match action {
+            Action::Record(at, excluded) => self.record(&mut next, at, excluded),
+            Action::Deliver(at, replica) => next.replicas.deliver(replica, self.lines[at].attempt),
+            Action::Delete(at, excluded) => {
+                let delete = Command::DeleteVersion(self.ids[at], Bypass::None);
+                next.replicas.run(excluded, Incarnation(20 + 2 * at as u64), delete);
+                next.deleted |= 1 << at;
+            }
+            Action::CollectLog(excluded) => collect_log(&mut next, excluded),
+            Action::CollectBlocks(excluded) => self.collect_blocks(&mut next, excluded),
+        }
+        next.replicas.sort();
+        (next != *last).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("no version outlives its blocks", |_, state: &State| {
+                state.blocks != Blocks::Dead || !state.replicas.can_return_a_version()
+            }),
+            Property::sometimes(
+                "the blocks are collected after every attempt was sent",
+                |_, state: &State| {
+                    state.blocks == Blocks::Dead && state.attempts.iter().all(|attempt| *attempt == Progress::Sent)
+                },
+            ),
+        ]
+    }
+}
+
+/// Searches a world.
+pub(crate) fn search(world: AttemptWorld, by: Search) -> Report<String> {
+    explore(world, by, |path: Path<State, Action>| {
+        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
+        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
+        steps.join("\n")
+    })
+}

@@ -1,0 +1,217 @@
+//! The rows of the attempts world, and operations that run on them in one step.
+
+use trellis_spec::block::{Finding, Inquiry, Names};
+use trellis_spec::gate::Gate;
+use trellis_spec::machine::Machine;
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::register::{self, Accepted, Cell, Conditional, ConditionalOutcome, Content, OpId, Reply, Value};
+use trellis_spec::row::{self, Address, BucketId, Row, Swap, VersionedKey};
+use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
+use trellis_spec::version::attempts::Attempt;
+use trellis_spec::version::lock::Lock;
+use trellis_spec::version::{
+    Body, Command, Input, KeyRows, Outcome, Request, Response, RowId, State, Step, Version, VersionId,
+};
+
+use crate::worlds::rules::Less;
+use crate::worlds::versions::REPLICAS;
+use crate::worlds::versions::layout::View;
+use crate::worlds::versions::replica::initial_rows;
+use crate::worlds::versions::script::{Expect, Object};
+use crate::worlds::versions::task::Task;
+
+/// The object whose blocks all versions share.
+pub(super) const OBJECT: row::VersionId = row::VersionId([1; 16]);
+pub(super) const KEY: VersionedKey = VersionedKey {
+    bucket: BucketId([0; 16]),
+    shard: 0,
+    key: Vec::new(),
+};
+
+/// The replicas of the key, each with its gate. They are sorted after every step, because they are interchangeable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Replicas([(KeyRows<Object>, Gate); REPLICAS]);
+
+/// The attempt log. It has one replica, because registers are linearizable (claims C1 to C5).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Log(Cell<Row>);
+
+impl Names for Object {
+    fn names(&self, version: row::VersionId) -> bool {
+        version == OBJECT
+    }
+}
+
+impl Replicas {
+    pub(super) fn new(has_legacy_object: bool) -> Self {
+        Replicas(std::array::from_fn(|_| (initial_rows(has_legacy_object), Gate::Open)))
+    }
+
+    pub(super) fn sort(&mut self) {
+        self.0.sort();
+    }
+
+    pub(super) fn has_row(&self, id: VersionId) -> bool {
+        self.0.iter().any(|(rows, _)| rows.versions.contains_key(&id))
+    }
+
+    /// Whether a read of some row from some quorum would return a version.
+    pub(super) fn can_return_a_version(&self) -> bool {
+        let mut ids = self.0.iter().flat_map(|(rows, _)| rows.versions.keys());
+        ids.any(|id| {
+            (0..REPLICAS).any(|excluded| {
+                let rows = quorum(excluded).filter_map(|at| self.0[at].0.versions.get(id)?.accepted.as_ref());
+                rows.max_by_key(|row| row.ballot)
+                    .is_some_and(|row| row.content.live().is_some())
+            })
+        })
+    }
+
+    /// Delivers the request of an attempt to one replica.
+    pub(super) fn deliver(&mut self, at: usize, Attempt { id, stamp }: Attempt) {
+        let content = Content::Value(Version {
+            id,
+            stamp,
+            state: State::Live,
+            body: Body::Object(Object::LEGACY),
+            lock: Lock::default(),
+            revision: 0,
+        });
+        let write = register::Request::Write(Accepted {
+            ballot: stamp,
+            op: op_id(stamp.by),
+            base: None,
+            content,
+        });
+        self.serve_versioned(at, &Request::Row(RowId::Current, write));
+    }
+
+    fn serve_versioned(&mut self, at: usize, request: &Request<Object>) -> Response<Object> {
+        let (rows, gate) = &mut self.0[at];
+        *gate = Gate::Enabled;
+        rows.serve::<Less>(Stamp::ZERO, 0, request).response
+    }
+
+    /// Runs a command on a quorum.
+    pub(super) fn run(
+        &mut self,
+        excluded: usize,
+        by: Incarnation,
+        command: Command<Object, Expect>,
+    ) -> Outcome<Object> {
+        let (mut task, mut issuer) = (Task::command(command, View::Old.sets(), op_id(by)), Issuer::new(by));
+        let mut step = task.on(Input::Start(issuer.issue(0, Stamp::ZERO)));
+        loop {
+            step = match step {
+                Step::Done(outcome) => return outcome,
+                Step::NeedStamp { above, .. } => task.on(Input::Stamp(issuer.issue(0, above))),
+                Step::Send { round, request, .. } => {
+                    let mut steps = quorum(excluded).map(|at| {
+                        task.on(Input::Response(
+                            round,
+                            NodeId(at as u64),
+                            self.serve_versioned(at, &request),
+                        ))
+                    });
+                    steps.find(|step| *step != Step::Wait).unwrap_or(Step::Wait)
+                }
+                Step::Wait => task.on(Input::Timeout),
+            };
+        }
+    }
+
+    /// Runs an inquiry on a version row, and also returns the gates of the quorum.
+    pub(super) fn inquire(
+        &mut self,
+        excluded: usize,
+        by: Incarnation,
+        row: Address,
+        until: u64,
+    ) -> (Finding<Version<Object>>, Gate) {
+        let (_, id) = VersionedKey::of_row(&row.key, 0).expect("the address is that of a version row");
+        let inquiry = Inquiry::<_, Less>::new(View::Old.sets(), row, OBJECT, until);
+        let finding = complete(inquiry, by, &Vec::from_iter(quorum(excluded)), |at, request| {
+            let served = self.0[at]
+                .0
+                .serve::<Less>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
+            let Response::Version { reply, .. } = served.response else {
+                unreachable!("the request is for a version row")
+            };
+            reply
+        });
+        (
+            finding,
+            quorum(excluded).map(|at| self.0[at].1).fold(Gate::Open, Gate::combined),
+        )
+    }
+}
+
+impl Log {
+    /// The log, unless it is absent.
+    pub(super) fn read(&self) -> Option<&Accepted<Row>> {
+        self.0.accepted.as_ref().filter(|row| row.content.live().is_some())
+    }
+
+    /// Runs a compare-and-swap under a stamp no later than `until`, and returns whether it succeeded.
+    pub(super) fn swap(&mut self, by: Incarnation, swap: Swap, until: u64) -> bool {
+        let swap = Conditional::<_, _, Less>::new(Log::sets(), op_id(by), swap, until);
+        matches!(self.complete(swap, by), ConditionalOutcome::Written(_))
+    }
+
+    /// Runs the block collector's inquiry, and returns whether the object is dead.
+    pub(super) fn proves_death(&mut self, by: Incarnation, until: u64) -> bool {
+        let inquiry = Inquiry::<Row, Less>::new(Log::sets(), KEY.attempt_log(OBJECT), OBJECT, until);
+        matches!(self.complete(inquiry, by), Finding::Dead(_))
+    }
+
+    fn sets() -> ReplicaSets {
+        ReplicaSets::new(vec![vec![NodeId(0)]])
+    }
+
+    fn complete<A: register::Attempt<Row>>(&mut self, attempt: A, by: Incarnation) -> A::Outcome {
+        complete(attempt, by, &[0], |_, request| {
+            let served = self.0.serve::<Less>(Stamp::ZERO, request);
+            if let Some(cell) = served.changed {
+                self.0 = cell;
+            }
+            served.reply
+        })
+    }
+}
+
+pub(super) fn null_row() -> Address {
+    KEY.version(VersionId::Null)
+}
+
+fn op_id(by: Incarnation) -> OpId {
+    OpId([by.0 as u8; 16])
+}
+
+fn quorum(excluded: usize) -> impl Iterator<Item = usize> {
+    (0..REPLICAS).filter(move |at| *at != excluded)
+}
+
+/// Runs an attempt to its end on these replicas.
+fn complete<V: Value, A: register::Attempt<V>>(
+    mut attempt: A,
+    by: Incarnation,
+    replicas: &[usize],
+    mut serve: impl FnMut(usize, &register::Request<V>) -> Reply<V>,
+) -> A::Outcome {
+    let mut issuer = Issuer::new(by);
+    let mut step = attempt.on(register::Input::Start(issuer.issue(0, Stamp::ZERO)));
+    loop {
+        step = match step {
+            register::Step::Done(outcome) => return outcome,
+            register::Step::Again { above } => attempt.again(issuer.issue(0, above)),
+            register::Step::Ask(ask) => {
+                let mut steps = (replicas.iter())
+                    .map(|at| attempt.on_reply(ask.round, NodeId(*at as u64), serve(*at, &ask.request)));
+                steps
+                    .find(|step| !matches!(step, register::Step::Wait))
+                    .unwrap_or(register::Step::Wait)
+            }
+            register::Step::Wait => attempt.on_patience(),
+        };
+    }
+}

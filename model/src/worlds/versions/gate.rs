@@ -1,0 +1,149 @@
+//! Enabling versioning: the gate of each replica, and coordinators that still take the bucket to be unversioned.
+//!
+//! The bucket is first unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate is
+//! written except by adoption, so a coordinator can work from any of these states at any time.
+
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::machine::Machine;
+use trellis_spec::quorum::ReplicaSets;
+use trellis_spec::register::{
+    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Reply,
+    Write, WriteMode, WriteOutcome,
+};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Condition, KeyRows, Outcome, Request, Response, RowId, Version, VersionId};
+
+use super::script::{Expect, Kind, Object, Unversioned};
+use crate::worlds::rules::Less;
+
+type Legacy = Version<Object>;
+
+/// The bucket's state according to the sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Sender {
+    /// The world has no gates.
+    Ungated,
+    Unversioned,
+    Versioned(GateState),
+}
+
+/// An operation on the object's row, as a bucket without versioning runs it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum StaleOperation {
+    Put(Write<Legacy, Less>),
+    PutIf(Conditional<Legacy, Replace, Less>),
+    Get(Read<Legacy, Less>),
+}
+
+/// Replaces the object if it is the expected one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Replace(Expect, Object);
+
+impl Change<Legacy> for Replace {
+    fn decide(&self, row: Option<&Accepted<Legacy>>) -> Decision<Legacy> {
+        match self.0.holds(row.and_then(|row| row.content.live()?.body.object())) {
+            true => Decision::Write(Content::Value(Version::legacy(self.1))),
+            false => Decision::Refuse,
+        }
+    }
+}
+
+impl Sender {
+    /// The state in which a coordinator would run this operation.
+    pub(super) fn of(kind: Kind) -> Self {
+        if matches!(kind, Kind::Unversioned(_)) {
+            return Sender::Unversioned;
+        }
+        let (gate, time) = match kind.writes_null() {
+            true => (Gate::Suspended, 1),
+            false => (Gate::Enabled, 2),
+        };
+        let ballot = Stamp::new(time, 0);
+        Sender::Versioned(GateState { gate, ballot })
+    }
+
+    /// Applies the gate's rules to a request. Returns the response unless the versioning protocol serves the request.
+    pub(super) fn intercept(
+        self,
+        gate: &mut GateState,
+        rows: &mut KeyRows<Object>,
+        request: &Request<Object>,
+    ) -> Option<Response<Object>> {
+        if let Sender::Versioned(carried) = self {
+            *gate = gate.adopted::<Less>(carried).unwrap_or(*gate);
+        }
+        let Request::Row(row, request) = request else {
+            return None;
+        };
+        let reply = match (self, request) {
+            (Sender::Versioned(carried), _) if gate.refuses_versioned::<_, Less>(carried, request) => Reply::Gated,
+            (Sender::Unversioned, _) if gate.gate.refuses_unversioned::<_, Less>(request) => Reply::Gated,
+            (Sender::Unversioned, register::Request::Write(_)) => {
+                let cell = rows.versions.get(&VersionId::Null).cloned().unwrap_or_default();
+                let served = cell.serve::<Less>(Stamp::ZERO, request);
+                rows.versions.extend(served.changed.map(|cell| (VersionId::Null, cell)));
+                served.reply
+            }
+            _ => return None,
+        };
+        Some(match row {
+            RowId::Current => Response::Current {
+                reply,
+                agrees: true,
+                null: None,
+            },
+            RowId::Version(_) => Response::Version { reply, clock_ms: 0 },
+        })
+    }
+}
+
+impl StaleOperation {
+    pub(super) fn new(kind: Unversioned, object: Object, sets: ReplicaSets, op: OpId) -> Self {
+        let content = Content::Value(Version::legacy(object));
+        match kind {
+            Unversioned::Put => StaleOperation::Put(Write::new(WriteMode::Available, sets, op, content, u64::MAX)),
+            Unversioned::PutIf(expect) => {
+                StaleOperation::PutIf(Conditional::new(sets, op, Replace(expect, object), u64::MAX))
+            }
+            Unversioned::Get => StaleOperation::Get(Read::new(sets, Fetch::Full)),
+        }
+    }
+
+    /// `gate` combines the gates in all replies so far. A request that has to be repeated as a versioned one ends here.
+    pub(super) fn on(&mut self, input: register::Input<Legacy>, gate: Gate) -> register::Step<Legacy, Outcome<Object>> {
+        let is_valid_read = !gate.invalidates_unversioned_read::<Less>();
+        let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
+        match self {
+            StaleOperation::Put(write) => finish(write.on(input), |outcome| match outcome {
+                WriteOutcome::Written(_) => Outcome::Completed,
+                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
+            }),
+            StaleOperation::PutIf(swap) => finish(swap.on(input), |outcome| match outcome {
+                ConditionalOutcome::Written(_) if !gate.invalidates_unversioned_swap::<Less>() => Outcome::Completed,
+                ConditionalOutcome::Refused(row) if is_valid_read => Outcome::PreconditionFailed(version(row)),
+                ConditionalOutcome::Written(_)
+                | ConditionalOutcome::Refused(_)
+                | ConditionalOutcome::Gated
+                | ConditionalOutcome::Unknown
+                | ConditionalOutcome::Unreached => Outcome::Unknown,
+            }),
+            StaleOperation::Get(read) => finish(read.on(input), |outcome| match outcome {
+                ReadOutcome::Found(row) if is_valid_read => Outcome::Found(version(row)),
+                ReadOutcome::Found(_) | ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unavailable,
+            }),
+        }
+    }
+}
+
+/// Translates the outcome of a step.
+pub(super) fn finish<O>(
+    step: register::Step<Legacy, O>,
+    outcome: impl FnOnce(O) -> Outcome<Object>,
+) -> register::Step<Legacy, Outcome<Object>> {
+    match step {
+        register::Step::Wait => register::Step::Wait,
+        register::Step::Ask(ask) => register::Step::Ask(ask),
+        register::Step::Again { above } => register::Step::Again { above },
+        register::Step::Done(done) => register::Step::Done(outcome(done)),
+    }
+}
