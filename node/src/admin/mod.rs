@@ -22,6 +22,7 @@ mod refusal;
 mod socket;
 pub mod status;
 
+pub(crate) use api::buckets::BucketReport;
 pub use api::buckets::{BucketDetails, NamedKey};
 pub use api::exposure::Exposure;
 pub use api::forget::{ForgetNode, ForgottenNode};
@@ -29,6 +30,9 @@ pub use api::import::NewImportedKey;
 pub use api::me::{Me, MyBucket};
 pub use api::secrets::NewSecret;
 pub use api::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
+pub(crate) use api::versioning::{
+    BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningStatus,
+};
 pub use api::{AdminServer, serve};
 pub(crate) use api::{buckets::bucket_name, check_key_name, exposure::blocked, key_names::matching};
 pub use client::{Client, ClientError};

@@ -59,7 +59,7 @@ fn next_step(error: &StoreError) -> &'static str {
         }
         StoreError::SlowDown => "; retry in a moment",
         StoreError::Unavailable(_) => {
-            "; run `trellis status` to see which nodes are offline, and retry when they are back"
+            "; run `trellis status` to see which nodes are offline or outdated, and retry when they are ready"
         }
         StoreError::StorageFull => "; run `trellis status` to see which disks are full",
         StoreError::QuotaExceeded(_) => "; change it with `trellis bucket quota`",

@@ -15,6 +15,7 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings};
 use trellis_s3api::store::{ObjectStore, Origin};
 
+use super::versioning::BucketVersioning;
 use super::{key_names, to_json};
 use crate::admin::refusal::{Refused, refused};
 use crate::admin::status::observer::Observer;
@@ -42,7 +43,7 @@ pub(super) async fn list(observer: &Observer, wanted: impl Fn(&BucketInfo) -> bo
 
 /// One bucket with its current settings and usage.
 pub(super) async fn describe(observer: &Observer, bucket: &BucketInfo) -> Result<BucketSummary, Refused> {
-    Ok(details(observer, bucket).await?.summary)
+    Ok(details(observer, bucket).await?.details.summary)
 }
 
 /// Adds aliases, usage and the names of keys to buckets.
@@ -84,6 +85,16 @@ pub struct BucketDetails {
     pub website_scope: WebsiteScope,
 }
 
+/// A bucket with its permissions, usage, settings, versioning state and Object Lock configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketDetails"))]
+pub(crate) struct BucketReport {
+    #[serde(flatten)]
+    pub(crate) details: BucketDetails,
+    #[serde(flatten)]
+    pub(crate) versioning: BucketVersioning,
+}
+
 /// The ID and name of an access key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -98,7 +109,7 @@ pub(super) async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Byt
     Ok(to_json(&details(observer, bucket).await?))
 }
 
-async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketDetails, Refused> {
+async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketReport, Refused> {
     let settings = observer.store().settings_now(bucket).await?;
     let (mut described, keys) = describe_all(observer, vec![(bucket.clone(), settings.clone())]).await?;
     let named = |key: AccessKey| NamedKey {
@@ -106,12 +117,14 @@ async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketDetai
         key: key.0,
     };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
-    Ok(BucketDetails {
+    let details = BucketDetails {
         settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named).collect(),
         website_scope: website_scope(bucket, &settings),
         summary: described.pop().ok_or(StoreError::NoSuchBucket)?,
-    })
+    };
+    let versioning = BucketVersioning::of(&settings);
+    Ok(BucketReport { details, versioning })
 }
 
 pub(super) async fn create(observer: &Observer, new: NewBucket) -> Result<Bytes, Refused> {

@@ -12,6 +12,7 @@ pub(super) mod openapi;
 pub(super) mod owners;
 pub(super) mod secrets;
 pub(super) mod tokens;
+pub(super) mod versioning;
 mod webhooks;
 
 use std::borrow::Cow;
@@ -236,6 +237,15 @@ pub(super) async fn route(
         (Method::POST, ["v1", "buckets", name, "aliases"]) => buckets::add_alias(observer, name, read(body)?).await,
         (Method::DELETE, ["v1", "buckets", name, "aliases", alias]) => {
             buckets::remove_alias(observer, name, alias).await
+        }
+        (Method::POST, ["v1", "buckets", name, "versioning"]) => {
+            versioning::set(observer, &bucket(name).await?, read(body)?).await
+        }
+        (Method::POST, ["v1", "buckets", name, "object-lock"]) => {
+            versioning::set_lock(observer, &bucket(name).await?, read(body)?).await
+        }
+        (Method::POST, ["v1", "buckets", name, "restore"]) => {
+            versioning::restore(observer, &bucket(name).await?, read(body)?).await
         }
         (Method::GET, ["v1", "buckets", name, "exposure"]) => exposure::show(observer, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "public-access-block"]) => {

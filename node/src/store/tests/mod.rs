@@ -16,6 +16,7 @@ mod lifecycle;
 mod memory;
 mod quota;
 mod races;
+mod restore;
 mod rights;
 mod round_trips;
 mod secrets;

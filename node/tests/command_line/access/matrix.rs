@@ -102,6 +102,9 @@ const ADMIN_ROUTES: &[Rule] = &[
         "DELETE /v1/buckets/{bucket}/keys/{key}",
         "POST /v1/buckets/{bucket}/public-access-block",
         "DELETE /v1/buckets/{bucket}/public-access-block",
+        "POST /v1/buckets/{bucket}/versioning",
+        "POST /v1/buckets/{bucket}/object-lock",
+        "POST /v1/buckets/{bucket}/restore",
     ]),
     (&[Operator, BucketsToken, AllToken], &[
         "POST /v1/buckets",

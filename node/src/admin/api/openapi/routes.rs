@@ -7,13 +7,13 @@ use super::PATH;
 use crate::admin::api::ME;
 use crate::admin::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::admin::{
-    BucketDetails, BucketSummary, Exposure, ForgetNode, ForgottenNode, KeySecret, Me, NewAlias, NewBucket,
-    NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret,
-    NewToken, NodeStatus, Printed, Status, TokenSecret, TokenSummary,
+    BucketReport, BucketSummary, BucketVersioning, Exposure, ForgetNode, ForgottenNode, KeySecret, Me, NewAlias,
+    NewBucket, NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight,
+    NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, Printed, Status, TokenSecret, TokenSummary,
 };
 use crate::cluster::{LostObjects, WorkerReport};
 use crate::events::{DroppedEvents, QueuedEvent, WebhookQueue};
-use crate::store::{KeySummary, SecretSummary};
+use crate::store::{KeySummary, RestorePage, RestoreRequest, SecretSummary};
 use crate::testing::schemas::{Quota, Rate};
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -76,9 +76,21 @@ fn buckets() -> Vec<Route> {
             "List all buckets, or only the caller's if it is not an operator",
         ),
         post::<BucketSummary>("/v1/buckets", "Create a bucket").body::<NewBucket>(),
-        get::<BucketDetails>("/v1/buckets/{bucket}", "Get the permissions and settings of a bucket"),
+        get::<BucketReport>("/v1/buckets/{bucket}", "Get the permissions and settings of a bucket"),
         delete::<()>("/v1/buckets/{bucket}", "Delete an empty bucket"),
-        post::<BucketDetails>("/v1/buckets/{bucket}/quota", "Set the quota of a bucket").body::<Quota>(),
+        post::<BucketReport>("/v1/buckets/{bucket}/quota", "Set the quota of a bucket").body::<Quota>(),
+        post::<BucketVersioning>("/v1/buckets/{bucket}/versioning", "Enable or suspend versioning")
+            .body::<NewVersioning>(),
+        post::<BucketVersioning>(
+            "/v1/buckets/{bucket}/object-lock",
+            "Permanently enable Object Lock and versioning, and replace the default retention",
+        )
+        .body::<ObjectLock>(),
+        post::<RestorePage>(
+            "/v1/buckets/{bucket}/restore",
+            "Restore one page of keys to an earlier time, or preview the changes",
+        )
+        .body::<RestoreRequest>(),
         post::<BucketSummary>(
             "/v1/buckets/{bucket}/rights",
             "Change the permissions of an access key, or of everyone, in a bucket",
