@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Deserializer, de};
 
+use crate::admin::RetentionMode;
 use crate::config::Redundancy;
 use crate::env::text;
 use crate::size::parse_bytes;
@@ -50,6 +51,19 @@ pub(super) struct WantedBucket {
     /// These further names it has at least.
     #[serde(default)]
     pub(super) aliases: Vec<String>,
+    /// Whether versioning is enabled. False suspends it in a bucket that has it.
+    pub(super) versioning: Option<bool>,
+    pub(super) object_lock: Option<bool>,
+    pub(super) default_retention: Option<WantedRetention>,
+}
+
+/// The default retention of Object Lock. An empty table removes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedRetention {
+    pub(super) mode: Option<RetentionMode>,
+    pub(super) days: Option<u32>,
+    pub(super) years: Option<u32>,
 }
 
 /// The most that a bucket may hold.

@@ -4,6 +4,7 @@ mod file;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod versioning;
 
 use std::collections::BTreeMap;
 use std::fs::{OpenOptions, Permissions};
@@ -17,18 +18,20 @@ use rustix::fs::{Access, access};
 use serde_json::{Value, json};
 
 use super::CliResult;
+use super::bucket::versioning::{set_lock, set_versioning};
 use super::terminal::asking::Asking;
 use super::terminal::output::{Exit, quoted, say};
 use crate::admin::layout::{self, Applied, Change, Preview, StagedReport};
 use crate::admin::{Client, ClientError, KeySecret};
 use file::Wanted;
 use plan::{Edit, Present, plan};
+use versioning::VersioningEdit;
 
 const SECRET_MODE: u32 = 0o600;
 
-/// Apply a file that describes access keys, buckets, permissions and the layout.
+/// Apply a file that describes access keys, buckets, permissions, versioning and the layout.
 ///
-/// Anything that the file does not mention stays unchanged, and only permissions are ever removed. A second run changes
+/// Anything that the file does not mention stays unchanged, and no key, bucket or node is ever deleted. A second run changes
 /// nothing. The secrets of new keys are written to a file that only its owner can read, in the format of `~/.aws/credentials`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -106,9 +109,15 @@ async fn present(node: &mut Client, wanted: &Wanted) -> Result<Present, ClientEr
         buckets: node.get("/v1/buckets").await?,
         layout: node.get("/v1/layout").await?,
         exposure: BTreeMap::new(),
+        versioning: BTreeMap::new(),
     };
-    for bucket in wanted.bucket.iter().filter(|bucket| bucket.public == Some(false)) {
-        if present.buckets.iter().any(|existing| existing.name == bucket.name) {
+    let exists = |name: &String| present.buckets.iter().any(|existing| existing.name == *name);
+    for bucket in wanted.bucket.iter().filter(|bucket| exists(&bucket.name)) {
+        if bucket.versioning.or(bucket.object_lock).is_some() || bucket.default_retention.is_some() {
+            let state = node.get(&format!("/v1/buckets/{}", bucket.name)).await?;
+            present.versioning.insert(bucket.name.clone(), state);
+        }
+        if bucket.public == Some(false) {
             let exposure = node.get(&format!("/v1/buckets/{}/exposure", bucket.name)).await?;
             present.exposure.insert(bucket.name.clone(), exposure);
         }
@@ -182,6 +191,12 @@ impl Work<'_> {
             }
             Edit::AddAlias(bucket, alias) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/aliases"), alias).await?;
+            }
+            Edit::Versioning(bucket, VersioningEdit::Status(status)) => {
+                set_versioning(node, bucket, *status).await?;
+            }
+            Edit::Versioning(bucket, VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock)) => {
+                set_lock(node, bucket, *lock).await?;
             }
             Edit::Stage(change) => {
                 let staged: Result<StagedReport, ClientError> = node.post("/v1/layout/staged", change).await;

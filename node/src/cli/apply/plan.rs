@@ -8,12 +8,14 @@ use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 
 use super::file::{Wanted, WantedBucket, WantedKey, WantedNode};
+use super::versioning::{self, VersioningEdit};
 use crate::admin::layout::{Change, LayoutReport, Role};
 use crate::admin::{
-    BucketSummary, Exposure, NewAlias, NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, blocked,
-    bucket_name, called, check_key_name, matching,
+    BucketSummary, BucketVersioning, Exposure, NewAlias, NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary,
+    blocked, bucket_name, called, check_key_name, matching,
 };
 use crate::cli::bucket::quota::shown;
+use crate::cli::bucket::versioning::retention;
 use crate::store::{KeySummary, RightChange};
 
 /// How a cluster is.
@@ -24,6 +26,8 @@ pub(super) struct Present {
     pub(super) layout: LayoutReport,
     /// For each existing bucket that is to be private, by name.
     pub(super) exposure: BTreeMap<String, Exposure>,
+    /// For each existing bucket whose versioning or Object Lock the file specifies, by name.
+    pub(super) versioning: BTreeMap<String, BucketVersioning>,
 }
 
 /// One change.
@@ -35,6 +39,7 @@ pub(super) enum Edit {
     ChangeRight(String, NewRight),
     SetQuota(String, Quota),
     AddAlias(String, NewAlias),
+    Versioning(String, VersioningEdit),
     Stage(Change),
 }
 
@@ -281,6 +286,10 @@ fn plan_bucket(bucket: &WantedBucket, wanted: &Wanted, present: &Present, steps:
         let alias = alias.clone();
         steps.push(Edit::AddAlias(name.clone(), NewAlias { alias }));
     }
+    let state = present.versioning.get(name).copied().unwrap_or_default();
+    if let Some(edit) = versioning::plan(bucket, state).map_err(NoPlan::Rejected)? {
+        steps.push(Edit::Versioning(name.clone(), edit));
+    }
     if now.is_none() {
         let create = Edit::CreateBucket(NewBucket {
             name: name.clone(),
@@ -345,7 +354,10 @@ impl Edit {
 
     fn bucket(&self) -> Option<&String> {
         match self {
-            Edit::ChangeRight(bucket, _) | Edit::SetQuota(bucket, _) | Edit::AddAlias(bucket, _) => Some(bucket),
+            Edit::ChangeRight(bucket, _)
+            | Edit::SetQuota(bucket, _)
+            | Edit::AddAlias(bucket, _)
+            | Edit::Versioning(bucket, _) => Some(bucket),
             Edit::CreateBucket(new) => Some(&new.name),
             Edit::CreateKey(_) | Edit::ChangeKey(..) | Edit::Stage(_) => None,
         }
@@ -380,6 +392,17 @@ impl fmt::Display for Edit {
             }
             Edit::SetQuota(bucket, quota) => write!(f, "~ bucket {bucket}: quota {}", shown(quota)),
             Edit::AddAlias(bucket, new) => write!(f, "+ bucket {bucket}: alias {}", new.alias),
+            Edit::Versioning(bucket, edit) => match *edit {
+                VersioningEdit::Status(status) => write!(f, "~ bucket {bucket}: versioning {status}"),
+                VersioningEdit::EnableLock(lock) => {
+                    write!(
+                        f,
+                        "+ bucket {bucket}: Object Lock and versioning (permanent), {}",
+                        retention(lock)
+                    )
+                }
+                VersioningEdit::Retention(lock) => write!(f, "~ bucket {bucket}: {}", retention(lock)),
+            },
             Edit::Stage(Change::Assign { node, zone, role, tags }) => {
                 write!(f, "~ node {node:.16}")?;
                 zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;

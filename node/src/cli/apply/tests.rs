@@ -6,8 +6,9 @@ use trellis_s3api::settings::exposure::PublicThrough;
 
 use super::file::Wanted;
 use super::plan::{Edit, NoPlan, Present, plan};
+use super::versioning::VersioningEdit;
 use crate::admin::layout::{Change, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport};
-use crate::admin::{BucketSummary, RightSummary};
+use crate::admin::{BucketSummary, RightSummary, VersioningStatus};
 use crate::config::Redundancy;
 use crate::store::{KeySummary, RightChange};
 
@@ -85,6 +86,7 @@ fn fresh() -> Present {
         buckets: Vec::new(),
         layout,
         exposure: BTreeMap::new(),
+        versioning: BTreeMap::new(),
     }
 }
 
@@ -143,6 +145,15 @@ fn carry_out(present: &mut Present, step: Edit) {
         Edit::AddAlias(name, new) => {
             let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             bucket.aliases.push(new.alias);
+        }
+        Edit::Versioning(name, edit) => {
+            let state = present.versioning.entry(name).or_default();
+            match edit {
+                VersioningEdit::Status(status) => state.versioning = Some(status),
+                VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock) => {
+                    (state.versioning, state.object_lock) = (Some(VersioningStatus::Enabled), Some(lock));
+                }
+            }
         }
         Edit::Stage(Change::Config { replication_factor, .. }) => {
             present.layout.replication_factor = replication_factor.unwrap();
@@ -330,4 +341,73 @@ fn public_bucket_gets_the_permission_even_if_it_has_a_website() {
     assert_eq!(apply(FILE, &mut present).len(), 1);
     present.buckets[0].blocks_public_access = true;
     assert!(matches!(plan(&wanted(FILE), &present), Err(NoPlan::Rejected(_))));
+}
+
+fn photos_with(settings: &str) -> String {
+    format!("[[key]]\nname = 'anna'\n[[bucket]]\nname = 'photos'\nowner = 'anna'\n{settings}")
+}
+
+#[test]
+fn versioning_and_object_lock_follow_the_file() {
+    let mut present = fresh();
+    let created = apply(&photos_with("versioning = false\nobject_lock = false"), &mut present);
+    assert_eq!(created, ["+ key anna", "+ bucket photos, owned by anna"]);
+    for (settings, change) in [
+        ("versioning = true", "~ bucket photos: versioning enabled"),
+        ("versioning = false", "~ bucket photos: versioning suspended"),
+        (
+            "versioning = true\nobject_lock = true\ndefault_retention = { mode = 'governance', days = 30 }",
+            "+ bucket photos: Object Lock and versioning (permanent), default retention 30 days in governance mode",
+        ),
+        ("object_lock = true", ""),
+        (
+            "default_retention = { mode = 'COMPLIANCE', years = 1 }",
+            "~ bucket photos: default retention 1 year in compliance mode",
+        ),
+        ("default_retention = {}", "~ bucket photos: no default retention"),
+    ] {
+        assert_eq!(apply(&photos_with(settings), &mut present).join("\n"), change);
+    }
+}
+
+#[test]
+fn impossible_versioning_settings_are_rejected_before_any_change() {
+    let (unlocked, mut locked) = (fresh(), fresh());
+    apply(&photos_with("object_lock = true"), &mut locked);
+    for (present, settings, problem) in [
+        (&locked, "object_lock = false", "cannot be disabled"),
+        (&locked, "versioning = false", "requires versioning"),
+        (
+            &unlocked,
+            "object_lock = true\nversioning = false",
+            "requires versioning",
+        ),
+        (
+            &unlocked,
+            "default_retention = { mode = 'governance', days = 1 }",
+            "add `object_lock = true`",
+        ),
+        (&locked, "default_retention = { days = 1 }", "needs `mode"),
+        (
+            &locked,
+            "default_retention = { mode = 'governance' }",
+            "1 to 36500 days",
+        ),
+        (
+            &locked,
+            "default_retention = { mode = 'governance', years = 101 }",
+            "1 to 100 years",
+        ),
+        (
+            &locked,
+            "default_retention = { mode = 'governance', days = 1, years = 1 }",
+            "either",
+        ),
+    ] {
+        let error = plan(&wanted(&photos_with(settings)), present).unwrap_err().to_string();
+        assert!(
+            error.contains(problem) && error.contains("photos"),
+            "{settings}: {error}"
+        );
+    }
 }

@@ -1,7 +1,9 @@
 //! `trellis bucket`.
 
 pub(super) mod quota;
+mod restore;
 mod usage;
+pub(super) mod versioning;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -11,10 +13,13 @@ use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
 use super::CliResult;
 use super::terminal::asking::Asking;
 use super::terminal::output::{moment, table};
-use crate::admin::{BucketDetails, BucketSummary, NewAlias, NewBucket, NewRight, RightSummary};
+use crate::admin::{
+    BucketDetails, BucketReport, BucketSummary, NewAlias, NewBucket, NewRight, ObjectLock, RightSummary,
+    VersioningStatus,
+};
 use crate::store::RightChange;
 
-/// Manage buckets and their permissions.
+/// Manage buckets, their permissions and their versions.
 #[derive(Debug, Subcommand)]
 pub(super) enum Bucket {
     List(List),
@@ -24,6 +29,9 @@ pub(super) enum Bucket {
     Deny(Deny),
     Alias(Alias),
     Quota(quota::Quota),
+    Versioning(versioning::Versioning),
+    Lock(versioning::Lock),
+    Restore(restore::Restore),
     Delete(Delete),
 }
 
@@ -54,6 +62,12 @@ pub(super) struct Create {
     /// The ID or name of the access key that will own the bucket.
     #[arg(long, value_name = "KEY")]
     owner: String,
+    /// Enable versioning.
+    #[arg(long)]
+    versioning: bool,
+    /// Permanently enable Object Lock and versioning. Set a default retention with `trellis bucket lock`.
+    #[arg(long)]
+    object_lock: bool,
     #[command(flatten)]
     asking: Asking,
 }
@@ -170,6 +184,9 @@ impl Bucket {
             Bucket::Deny(command) => command.run(),
             Bucket::Alias(command) => command.run(),
             Bucket::Quota(command) => command.run(),
+            Bucket::Versioning(command) => command.run(),
+            Bucket::Lock(command) => command.run(),
+            Bucket::Restore(command) => command.run(),
             Bucket::Delete(command) => command.run(),
         }
     }
@@ -204,19 +221,27 @@ impl Show {
         let Show { name, asking } = self;
         asking.ask(async |mut node| {
             let path = format!("/v1/buckets/{}", path_part(&name)?);
-            let bucket: BucketDetails = node.get(&path).await?;
+            let bucket: BucketReport = node.get(&path).await?;
             asking.print(&bucket, details)
         })
     }
 }
 
-fn details(bucket: &BucketDetails) -> String {
+fn details(bucket: &BucketReport) -> String {
     let BucketDetails {
         summary,
         settings,
         policy_keys,
         website_scope,
-    } = bucket;
+    } = &bucket.details;
+    let status = bucket
+        .versioning
+        .versioning
+        .map(|status| format!("versioning is {status}"));
+    let lock = bucket
+        .versioning
+        .object_lock
+        .map(|lock| format!("Object Lock is enabled, {}", versioning::retention(lock)));
     let website = match website_scope {
         _ if !summary.public_through.contains(&PublicThrough::Website) => "",
         WebsiteScope::Bucket => "serves every object in the bucket to anonymous users, unless the policy denies it",
@@ -241,6 +266,8 @@ fn details(bucket: &BucketDetails) -> String {
         ("size", usage::size(summary)),
         ("uploads", usage::uploads(summary)),
         ("quota", quota::shown(&summary.quota)),
+        ("versions", status.unwrap_or_default()),
+        ("lock", lock.unwrap_or_default()),
         ("settings", settings.join(", ")),
         ("policy", named_in_policy),
     ];
@@ -269,13 +296,29 @@ impl Create {
         let Create {
             name,
             owner: key,
+            versioning,
+            object_lock,
             asking,
         } = self;
         asking.ask(async |mut node| {
             let bucket: BucketSummary = node.post("/v1/buckets", &NewBucket { name, owner: key }).await?;
-            asking.print(&bucket, |bucket| {
-                format!("created bucket {} for {}", bucket.name, owner(bucket))
-            })
+            let name = &bucket.name;
+            let incomplete = |command| {
+                move |error| {
+                    format!("bucket {name} was created without versioning: {error}\nTo finish, run: trellis bucket {command} {name} enable")
+                }
+            };
+            let mut features = "";
+            if object_lock {
+                let enabled = versioning::set_lock(&mut node, name, ObjectLock::default()).await;
+                enabled.map_err(incomplete("lock"))?;
+                features = ", with versioning and Object Lock";
+            } else if versioning {
+                let enabled = versioning::set_versioning(&mut node, name, VersioningStatus::Enabled).await;
+                enabled.map_err(incomplete("versioning"))?;
+                features = ", with versioning";
+            }
+            asking.print(&bucket, |bucket| format!("created bucket {name} for {}{features}", owner(bucket)))
         })
     }
 }

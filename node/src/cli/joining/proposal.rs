@@ -1,7 +1,6 @@
 //! The layout that `trellis join` proposes: new nodes are added, or one replaces an existing node.
 
 use std::error::Error;
-use std::io::{IsTerminal, stdin};
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use crate::admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status,
 use crate::cli::CliResult;
 use crate::cli::layout::show;
 use crate::cli::names::Names;
+use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{bytes, counted, quoted, say, short};
 use crate::env::{Env, boxed};
 use crate::joining::Newcomer;
@@ -111,7 +111,7 @@ impl Proposal {
             return Err(format!("the layout was not applied because it cannot complete: {obstacle}.\n{next}").into());
         }
         say(format!("\n{}", show::preview_table(&preview)));
-        if !self.yes && !confirmed()? {
+        if !self.yes && !confirmed("Apply this layout?")? {
             say(format!(
                 "The layout was not applied. To apply it later, run: trellis layout apply{options}"
             ));
@@ -268,14 +268,4 @@ fn obstacle(preview: &Preview, status: &Status) -> Option<String> {
             bytes(free)
         )
     })
-}
-
-fn confirmed() -> std::io::Result<bool> {
-    if !stdin().is_terminal() {
-        return Ok(false);
-    }
-    say("Apply this layout? [y/N]");
-    let mut answer = String::new();
-    stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }

@@ -65,13 +65,19 @@ impl Progress {
         self.width = width;
         self.shown += 1;
     }
+
+    /// Erases the changing line, so that other text can be printed.
+    pub(crate) fn clear(&mut self) {
+        if self.place == Sink::Terminal && self.width > 0 {
+            let _ = write!(io::stderr(), "\r{:1$}\r", "", self.width);
+        }
+        self.width = 0;
+    }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.place == Sink::Terminal && self.width > 0 {
-            let _ = write!(io::stderr(), "\r{:1$}\r", "", self.width);
-        }
+        self.clear();
     }
 }
 

@@ -4,6 +4,7 @@ mod child_keys;
 mod client;
 mod matrix;
 mod private_buckets;
+mod versioning;
 
 use serde_json::Value;
 

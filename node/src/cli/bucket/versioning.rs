@@ -1,0 +1,188 @@
+//! `trellis bucket versioning` and `trellis bucket lock`.
+
+use clap::{ArgGroup, Args, ValueEnum};
+
+use super::path_part;
+use crate::admin::{
+    BucketVersioning, Client, ClientError, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningStatus,
+};
+use crate::cli::CliResult;
+use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::confirm::confirmed;
+use crate::cli::terminal::output::{counted, note};
+
+/// Show, enable or suspend the versioning of a bucket.
+///
+/// With versioning, overwriting or deleting an object keeps its previous version, and `trellis bucket restore` can make that
+/// version current again. Old versions use space until a client or a lifecycle rule deletes them. Versioning can be suspended,
+/// but not removed. In a cluster, a change takes about 2 seconds and requires every node to be online and upgraded.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trellis bucket versioning photos enable
+  trellis bucket versioning photos suspend
+  trellis bucket versioning photos           show the state")]
+pub(in crate::cli) struct Versioning {
+    /// The bucket.
+    name: String,
+    /// The change to make.
+    action: Option<Action>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Action {
+    /// Keep every version from now on.
+    Enable,
+    /// Keep the existing versions, but let new writes overwrite each other.
+    Suspend,
+}
+
+/// Show or enable Object Lock, or change the default retention of a bucket.
+///
+/// Object Lock protects versions from deletion until their retention expires. Enabling it also enables versioning, and neither
+/// can be turned off afterwards. A default retention applies to versions that are written later; existing versions keep theirs.
+/// The command asks for confirmation before it enables Object Lock or sets a default retention in compliance mode.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("period").requires("mode"), after_help = "\
+Examples:
+  trellis bucket lock backups --mode governance --days 30   enable Object Lock, and protect new versions for 30 days
+  trellis bucket lock backups enable                        only enable Object Lock, so that clients can lock versions
+  trellis bucket lock backups --no-default-retention        remove the default retention
+  trellis bucket lock backups                               show the configuration")]
+pub(in crate::cli) struct Lock {
+    /// The bucket.
+    name: String,
+    /// Enable Object Lock. `--mode` implies this.
+    #[arg(value_parser = ["enable"])]
+    enable: Option<String>,
+    /// Set a default retention in this mode, for `--days` or `--years`.
+    #[arg(long, requires = "period", ignore_case = true)]
+    mode: Option<RetentionMode>,
+    /// The period of the default retention in days, from 1 to 36500.
+    #[arg(long, group = "period")]
+    days: Option<u32>,
+    /// The period of the default retention in years, from 1 to 100.
+    #[arg(long, group = "period")]
+    years: Option<u32>,
+    /// Remove the default retention. Object Lock stays enabled.
+    #[arg(long, conflicts_with_all = ["mode", "period"])]
+    no_default_retention: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+impl Versioning {
+    pub(super) fn run(self) -> CliResult {
+        let Versioning { name, action, asking } = self;
+        asking.ask(async |mut node| {
+            let name = path_part(&name)?;
+            let state = match action {
+                None => node.get(&format!("/v1/buckets/{name}")).await?,
+                Some(Action::Enable) => set_versioning(&mut node, name, VersioningStatus::Enabled).await?,
+                Some(Action::Suspend) => set_versioning(&mut node, name, VersioningStatus::Suspended).await?,
+            };
+            asking.print(&state, |state| match state.versioning {
+                Some(status) => format!("versioning of {name}: {status}"),
+                None => format!("versioning of {name}: never enabled"),
+            })
+        })
+    }
+}
+
+impl Lock {
+    pub(super) fn run(self) -> CliResult {
+        self.asking.ask(async |mut node| {
+            let name = path_part(&self.name)?;
+            let mut state: BucketVersioning = node.get(&format!("/v1/buckets/{name}")).await?;
+            if let Some(wanted) = self.wanted(state.object_lock) {
+                wanted.validate()?;
+                self.confirm(state.object_lock, wanted)?;
+                state = set_lock(&mut node, name, wanted).await?;
+            }
+            self.asking.print(&state, |state| match state.object_lock {
+                Some(lock) => format!("Object Lock of {name}: enabled, {}", retention(lock)),
+                None => format!("Object Lock of {name}: not enabled"),
+            })
+        })
+    }
+
+    /// The configuration that the options specify, if they change the present one.
+    fn wanted(&self, present: Option<ObjectLock>) -> Option<ObjectLock> {
+        let (days, years) = (self.days, self.years);
+        let enables = self.enable.is_some() || self.mode.is_some();
+        let mut wanted = present.or(enables.then(ObjectLock::default))?;
+        if self.mode.is_some() || self.no_default_retention {
+            wanted.default_retention = self.mode.map(|mode| DefaultRetention { mode, days, years });
+        }
+        Some(wanted).filter(|wanted| Some(*wanted) != present)
+    }
+
+    fn confirm(&self, present: Option<ObjectLock>, wanted: ObjectLock) -> CliResult {
+        let name = &self.name;
+        let mut warnings = Vec::new();
+        if present.is_none() {
+            warnings.push(format!(
+                "Object Lock can never be disabled in {name}, and versioning can never be suspended there."
+            ));
+        }
+        if let Some(retention) = wanted.default_retention
+            && retention.mode == RetentionMode::Compliance
+        {
+            warnings.push(format!(
+                "In compliance mode, no client or operator can delete a new version, or shorten its retention, for {}.",
+                period(retention)
+            ));
+        }
+        if self.yes || warnings.is_empty() {
+            return Ok(());
+        }
+        note(warnings.join("\n"));
+        match confirmed("Continue?")? {
+            true => Ok(()),
+            false => Err("the change was not confirmed; to make it without a prompt, add --yes".into()),
+        }
+    }
+}
+
+/// Enables or suspends versioning.
+pub(in crate::cli) async fn set_versioning(
+    node: &mut Client,
+    bucket: &str,
+    versioning: VersioningStatus,
+) -> Result<BucketVersioning, ClientError> {
+    let path = format!("/v1/buckets/{bucket}/versioning");
+    node.post(&path, &NewVersioning { versioning }).await
+}
+
+/// Enables Object Lock and versioning, and replaces the default retention.
+pub(in crate::cli) async fn set_lock(
+    node: &mut Client,
+    bucket: &str,
+    lock: ObjectLock,
+) -> Result<BucketVersioning, ClientError> {
+    node.post(&format!("/v1/buckets/{bucket}/object-lock"), &lock).await
+}
+
+/// Describes the default retention.
+pub(in crate::cli) fn retention(lock: ObjectLock) -> String {
+    let Some(retention) = lock.default_retention else {
+        return "no default retention".to_owned();
+    };
+    let mode = match retention.mode {
+        RetentionMode::Governance => "governance",
+        RetentionMode::Compliance => "compliance",
+    };
+    format!("default retention {} in {mode} mode", period(retention))
+}
+
+fn period(retention: DefaultRetention) -> String {
+    match retention.years {
+        Some(years) => counted(years.into(), "year", "years"),
+        None => counted(retention.days.unwrap_or(0).into(), "day", "days"),
+    }
+}

@@ -1,0 +1,47 @@
+//! The commands for versioning, Object Lock and point-in-time restore.
+
+use serde_json::json;
+
+use super::Node;
+
+#[test]
+fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
+    let node = Node::start();
+    assert!(
+        node.error("bucket restore photos --to 1h")
+            .contains("trellis bucket versioning photos enable")
+    );
+    node.run("bucket versioning photos enable");
+    node.as_owner("PUT /photos/2025/a", &[], "original");
+    let preview = node.json("bucket restore photos --to 0s --dry-run");
+    let written = preview["to"].as_str().unwrap();
+
+    assert!(node.error("bucket lock photos enable").contains("--yes"));
+    assert_eq!(node.json("bucket show photos")["object_lock"], json!(null));
+    node.run("bucket lock photos --mode governance --days 30 --yes");
+    assert!(
+        node.error("bucket lock photos --mode compliance --years 1")
+            .contains("--yes")
+    );
+    assert!(node.error("bucket versioning photos suspend").contains("Object Lock"));
+    let shown = node.json("bucket show photos");
+    let retention = json!({ "mode": "governance", "days": 30, "years": null });
+    assert_eq!(shown["versioning"], "enabled");
+    assert_eq!(shown["object_lock"]["default_retention"], retention);
+    let file = "[[bucket]]\nname = 'photos'\nowner = 'owner'\nobject_lock = true\ndefault_retention = {}";
+    let apply = node.apply_command(file);
+    assert!(node.run(&apply).contains("no default retention"));
+    assert!(node.run(&apply).contains("No changes"));
+
+    let restore = format!("bucket restore photos/2025/ --to {written}");
+    node.as_owner("PUT /photos/2025/a", &[], "encrypted");
+    node.as_owner("PUT /photos/2025/ransom", &[], "pay");
+    assert!(node.error(&restore).contains("--yes"));
+    assert!(node.run(&format!("{restore} --dry-run")).contains("\"2025/ransom\""));
+    assert_eq!(node.as_owner("GET /photos/2025/a", &[], ""), "encrypted");
+    let restored = node.json(&format!("{restore} --yes"));
+    assert_eq!(restored["roll_back"]["sample"], json!(["2025/a"]));
+    assert_eq!(restored["hide"]["objects"], 1);
+    assert_eq!(node.as_owner("GET /photos/2025/a", &[], ""), "original");
+    assert!(node.run(&restore).contains("nothing to restore"));
+}
