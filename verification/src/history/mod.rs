@@ -11,6 +11,8 @@
 //! [`key`] cuts a history into one list of steps per key, [`linear`] decides each list exactly, [`brute`] is its slow
 //! twin for tests, [`anomaly`] gives the usual violations their names, [`conflict`] finds the few operations that
 //! cannot all be true, and [`report`] puts it into words.
+//!
+//! Keys of versioned buckets have a separate history and checker, in [`versions`].
 
 pub mod anomaly;
 pub mod brute;
@@ -19,6 +21,7 @@ pub mod file;
 pub mod key;
 pub mod linear;
 pub mod report;
+pub mod versions;
 
 use serde::{Deserialize, Serialize};
 
