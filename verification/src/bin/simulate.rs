@@ -12,7 +12,9 @@ use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::clock::Clock;
 use trellis_verification::history::file;
 use trellis_verification::simulation::scenario::play;
-use trellis_verification::simulation::{Field, Run, Sabotage, Scale, Setup, Tally, Weather, run, shrink};
+use trellis_verification::simulation::{
+    Field, Run, Sabotage, Scale, Setup, Tally, VERSIONED_OPERATIONS, Weather, run, shrink,
+};
 
 /// Simulate clusters: many clients and injected faults, followed by a fault-free phase in which the cluster must
 /// recover.
@@ -31,7 +33,8 @@ struct Arguments {
     /// Run as many seeds as fit into this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty`.
+    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty` or `decay`.
+    /// No seed selects `versions`.
     #[arg(long, value_enum)]
     weather: Option<Weather>,
     /// The number of nodes. 0 cycles through 3, 1 and 5, and in storms through 5, 4 and 3.
@@ -147,6 +150,7 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     let turns: [usize; 4] = match weather {
         Weather::Varied | Weather::Plenty => [3, 1, 3, 5],
         Weather::Decay => [3, 3, 5, 4],
+        Weather::Versions => [3, 4, 3, 5],
         Weather::Storm => [5, 4, 5, 3],
     };
     let turn = usize::try_from(seed % 4).unwrap_or(0);
@@ -211,6 +215,10 @@ fn at_least_one(text: &str) -> Result<usize, String> {
     }
 }
 
+fn operations(run: &Run) -> u64 {
+    run.history.len() as u64 + run.tally.of(VERSIONED_OPERATIONS)
+}
+
 fn replay(setup: &Setup) -> String {
     format!("replay: cargo run --release -p trellis-verification --bin simulate -- {setup} --verbose")
 }
@@ -229,7 +237,7 @@ fn say(run: &Run, out: &mut impl Write) -> io::Result<()> {
 
 impl Total {
     fn take(&mut self, arguments: &Arguments, run: &Run, out: &mut impl Write) -> io::Result<()> {
-        self.operations += run.history.len() as u64;
+        self.operations += operations(run);
         self.virtual_time += run.virtual_time;
         self.tally.add_all(&run.tally);
         self.digest = self.digest.rotate_left(1) ^ run.digest;
@@ -241,7 +249,7 @@ impl Total {
                 "{}: digest {:016x}, {} operations",
                 run.setup,
                 run.digest,
-                run.history.len()
+                operations(run)
             )?;
         }
         if run.is_good() {
@@ -249,7 +257,7 @@ impl Total {
         }
         self.bad.push(run.setup.clone());
         say(run, out)?;
-        if let Some(folder) = &arguments.histories {
+        if let Some(folder) = arguments.histories.as_ref().filter(|_| !run.history.is_empty()) {
             let path = folder.join(format!("seed-{}-nodes-{}.jsonl", run.setup.seed, run.setup.nodes));
             file::write(&path, &run.history)?;
             writeln!(out, "history: {}", path.display())?;
@@ -260,7 +268,7 @@ impl Total {
         writeln!(out, "searching for a smaller failing run")?;
         match shrink(run) {
             Some(smaller) => {
-                writeln!(out, "SMALLER, {} operations", smaller.history.len())?;
+                writeln!(out, "SMALLER, {} operations", operations(&smaller))?;
                 say(&smaller, out)
             }
             None => writeln!(out, "none was found"),

@@ -8,7 +8,8 @@
 //!
 //! A *storm* ([`Weather`]) is shorter: layouts follow each other as fast as they can over links that are late, and what lies
 //! on the disks is held against what clients were told all the while. Where there is *plenty*, a bucket holds thousands of
-//! keys from the start. In *decay*, files of one node are corrupted, truncated and lost.
+//! keys from the start. In *decay*, files of one node are corrupted, truncated and lost. With *versions*, clients use versioned
+//! buckets instead.
 //!
 //! The nodes are the ones that the binary runs, from the object store down to the rules of `trellis-spec`; only network,
 //! disks, clock and randomness are twins. Everything that chance decides is drawn from one seed: the same seed gives the
@@ -26,6 +27,7 @@ mod sabotage;
 pub mod scenario;
 mod site;
 mod stage;
+mod versions;
 
 use std::any::Any;
 use std::cell::Cell;
@@ -57,6 +59,7 @@ pub use design::shrink::shrink;
 pub use records::journal::Harm;
 pub use records::tally::Tally;
 pub use sabotage::Sabotage;
+pub use versions::VERSIONED_OPERATIONS;
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +147,9 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<Part>) {
 }
 
 async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
+    if setup.weather == Weather::Versions {
+        return versions::scenario(setup, simulation, world).await;
+    }
     healing::begin(&world).await;
     if world.shape.weather == Weather::Plenty {
         stock::fill(&world).await;
@@ -156,7 +162,7 @@ async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
         is_over.set(true);
     };
     match world.shape.weather {
-        Weather::Varied | Weather::Plenty | Weather::Decay => troubled.await,
+        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => troubled.await,
         Weather::Storm => {
             _ = tokio::join!(
                 troubled,

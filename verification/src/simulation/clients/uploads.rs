@@ -56,6 +56,14 @@ impl Session {
         self.complete(at, spot, &upload, &parts, condition).await;
     }
 
+    /// Starts an upload and sends its parts. Also returns the ETag of the object that they make.
+    pub(crate) async fn upload_parts(&self, at: usize, spot: &Spot) -> Option<(UploadId, Vec<NamedPart>, String)> {
+        let (upload, count) = (self.begin_upload(at, spot).await?, *self.world.dice.pick(&PARTS[..2]));
+        let sent = join_all((1..=count).map(|number| self.send_part(spot, &upload, number))).await;
+        let parts: Vec<Sent> = sent.into_iter().collect::<Option<_>>()?;
+        Some((upload, names(&parts), self.value_of(&parts)))
+    }
+
     /// Aborts every upload that is open in a bucket.
     pub(crate) async fn abort_uploads(&self, at: usize, bucket: &BucketInfo) {
         let mut next = Some(UploadBound::Key(Bound::Unbounded));

@@ -38,6 +38,8 @@ pub enum Weather {
     /// Crashes and network faults, while files of one node are corrupted, truncated and lost. Requires at least three
     /// nodes.
     Decay,
+    /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or `decay`.
+    Versions,
 }
 
 /// Bounds on what a seed draws, to make the run that shows an anomaly smaller.
@@ -95,6 +97,11 @@ impl Setup {
         Setup::under(Weather::Decay, seed, nodes)
     }
 
+    /// The same seed with the workload for versioned buckets.
+    pub fn versions(seed: u64, nodes: usize) -> Self {
+        Setup::under(Weather::Versions, seed, nodes)
+    }
+
     fn under(weather: Weather, seed: u64, nodes: usize) -> Self {
         Setup {
             weather,
@@ -110,6 +117,7 @@ impl Weather {
         let (clients_max, keys_max, safety_max_s) = match self {
             Weather::Varied | Weather::Decay => (9, 7, 30),
             Weather::Storm => (10, 3, 6),
+            Weather::Versions => (9, 3, 30),
             Weather::Plenty => (9, 5_000, 10),
         };
         Scale {
@@ -185,6 +193,7 @@ impl Display for Weather {
             Weather::Storm => "storm",
             Weather::Plenty => "plenty",
             Weather::Decay => "decay",
+            Weather::Versions => "versions",
         })
     }
 }

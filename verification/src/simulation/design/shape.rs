@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use trellis_node::cluster::Limits;
 use trellis_spec::register::WriteMode;
 
@@ -88,7 +89,34 @@ impl Shape {
             Weather::Storm => Shape::storm(dice, setup),
             Weather::Plenty => Shape::plenty(dice, setup),
             Weather::Decay => Shape::decay(dice, setup),
+            Weather::Versions => Shape::versions(dice, setup),
         }
+    }
+
+    /// The faults of another profile, with garbage collection that keeps up with the clients.
+    fn versions(dice: &Dice, setup: &Setup) -> Self {
+        let mut shape = match dice.below(10) {
+            0..3 => Shape::storm(dice, setup),
+            3 => Shape::decay(dice, setup),
+            _ => Shape::varied(dice, setup),
+        };
+        if dice.percent(30) {
+            shape.spared.insert(Field::Clocks);
+        }
+        let limits = &mut shape.limits;
+        if shape.weather != Weather::Varied || shape.spared.contains(&Field::Clocks) {
+            // Nothing is collected until its deadline has passed by this margin.
+            (limits.clock_skew_max_ms, limits.tombstone_age_s) = (1_000, *dice.pick(&[1, 5]));
+        }
+        (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
+        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
+        shape.keys = shape.keys.min(dice.below(3) + 1);
+        shape
+    }
+
+    /// Whether the run injects no faults and keeps its layout.
+    pub(crate) fn is_fault_free(&self) -> bool {
+        Field::value_variants().iter().all(|field| self.spared.contains(field))
     }
 
     fn varied(dice: &Dice, setup: &Setup) -> Self {

@@ -11,7 +11,7 @@ use trellis_node::testing::network::Faults;
 use super::{decay, relayout, storm};
 use crate::simulation::World;
 use crate::simulation::design::setup::{Field, Weather};
-use crate::simulation::design::shape::{Clocks, Rot};
+use crate::simulation::design::shape::{Clocks, Rot, Shape};
 
 /// The longest that links are bad.
 const BAD_LINKS_MAX: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ pub(crate) async fn go_on(world: World, until: Duration) {
     let (processes, links, disks) = (until(Field::Processes), until(Field::Links), until(Field::Disks));
     let (clocks, layouts) = (until(Field::Clocks), until(Field::Layouts));
     match world.shape.weather {
-        Weather::Varied | Weather::Plenty => {
+        Weather::Varied | Weather::Plenty | Weather::Versions => {
             _ = tokio::join!(
                 crash_again_and_again(&world, processes),
                 spoil_links(&world, links),
@@ -251,6 +251,19 @@ async fn rot(world: &World) {
         world.tally.count("a block rotted");
         world.journal.harm("a block rots at node 0".to_owned());
     }
+}
+
+/// The greatest error that the faults of a run can give a clock.
+pub(crate) fn clock_error_max(shape: &Shape) -> Duration {
+    /// More than a clock drifts during a run.
+    const DRIFT_US: u64 = 50_000;
+    let has_errors =
+        !shape.spared.contains(&Field::Clocks) && !matches!(shape.weather, Weather::Storm | Weather::Decay);
+    Duration::from_micros(match shape.clocks {
+        _ if !has_errors => 0,
+        Clocks::Near => NEAR_US + DRIFT_US,
+        Clocks::Wild => WILD_US + DRIFT_US,
+    })
 }
 
 async fn move_clocks(world: &World, until: Duration) {

@@ -96,7 +96,7 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
     let newest = known.peer.knowledge.newest()?;
     let members = world.cluster.members();
     let most = match world.shape.weather {
-        Weather::Varied | Weather::Plenty | Weather::Decay => members.len().min(5),
+        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => members.len().min(5),
         Weather::Storm => members.len().min(3),
     };
     // What one disk lets rot must be elsewhere too.
@@ -108,12 +108,16 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
     let replicas = match world.shape.weather {
         // Fewer have no minority that could lack anything.
         Weather::Storm if dice.percent(50) => most,
-        Weather::Storm | Weather::Varied | Weather::Plenty | Weather::Decay => least + dice.below(most - least + 1),
+        Weather::Storm | Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => {
+            least + dice.below(most - least + 1)
+        }
     };
     let everywhere = dice.percent(30).then(|| draw_places(world, members.len(), replicas));
     let places = |before: &Vec<u16>| match (&everywhere, world.shape.weather) {
         (Some(everywhere), _) => everywhere.clone(),
-        (None, Weather::Varied | Weather::Plenty | Weather::Decay) => draw_places(world, members.len(), replicas),
+        (None, Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions) => {
+            draw_places(world, members.len(), replicas)
+        }
         (None, Weather::Storm) => draw_others(world, before, members.len(), replicas),
     };
     Some(Layout {

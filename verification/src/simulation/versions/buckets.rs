@@ -1,0 +1,170 @@
+//! The buckets of the workload, their keys and their settings.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::ObjectStore;
+
+use super::{Requester, Workload};
+use crate::history::Condition;
+use crate::history::versions::Attributes;
+use crate::simulation::World;
+use crate::simulation::clients::fleeting::Named;
+use crate::simulation::clients::session::{Manners, Size, Spot};
+use crate::simulation::cluster::Told;
+
+/// The length of a day in lifecycle rules.
+pub(super) const DAY: Duration = Duration::from_millis(DAY_MS);
+const DAY_MS: u64 = 2_400;
+/// The prefix of the keys to which the lifecycle rule applies.
+pub(super) const EXPIRING: &str = "expiring/";
+/// The client that manages buckets and verifies the result.
+pub(super) const OPERATOR: u32 = 0;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const CREATE_TRIES: usize = 5;
+
+/// Both buckets start without versioning, and with objects.
+#[derive(Clone)]
+pub(super) struct Buckets {
+    /// Its versioning is enabled and suspended while clients run.
+    pub(super) plain: BucketInfo,
+    /// It gets versioning and Object Lock as soon as clients run.
+    pub(super) locked: BucketInfo,
+}
+
+impl Buckets {
+    pub(super) fn all(&self) -> [&BucketInfo; 2] {
+        [&self.plain, &self.locked]
+    }
+}
+
+/// The keys of one epoch. The last one is subject to the lifecycle rule.
+pub(super) fn keys(world: &World, bucket: &BucketInfo, epoch: u128) -> Vec<Spot> {
+    let kept = (0..world.shape.keys).map(|number| format!("{epoch:02}/{number}"));
+    let spot = |key| Spot {
+        bucket: bucket.clone(),
+        key,
+    };
+    kept.chain([format!("{EXPIRING}{epoch:02}")]).map(spot).collect()
+}
+
+pub(super) async fn create(workload: &Workload) -> Buckets {
+    let operator = Requester::new(OPERATOR, workload, Manners::Patient);
+    Buckets {
+        plain: create_with_objects(&operator, "plain").await,
+        locked: create_with_objects(&operator, "locked").await,
+    }
+}
+
+async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
+    let (session, world) = (&operator.session, &operator.session.world);
+    let mut found = None;
+    for _ in 0..CREATE_TRIES {
+        session.create_bucket(0, name).await;
+        if let Some(Named::Bucket(bucket)) = session.find_bucket(0, name).await {
+            found = Some(bucket);
+            break;
+        }
+    }
+    let bucket = found.expect("no fault has been injected yet");
+    operator.log.set_versioning(&bucket, Some(Versioning::Unversioned));
+    let rule = format!(
+        "<LifecycleConfiguration><Rule><ID>expire</ID><Status>Enabled</Status><Filter><Prefix>{EXPIRING}</Prefix></Filter>\
+         <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
+         <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
+         </Rule></LifecycleConfiguration>"
+    );
+    set(
+        operator,
+        &bucket,
+        Setting::Lifecycle,
+        Some(rule),
+        Duration::from_secs(60),
+    )
+    .await;
+
+    let epochs = 0..=world.shape.safety.as_millis() / world.shape.epoch.as_millis();
+    let spots = epochs.flat_map(|epoch| keys(world, &bucket, epoch));
+    let spots: Vec<Spot> = spots.filter(|_| world.dice.percent(60)).collect();
+    let put = async |spot| {
+        let size = *world.dice.pick(&[Size::Small, Size::Large, Size::Large]);
+        match world.dice.percent(20) {
+            true => operator.upload(0, spot, Condition::Always).await,
+            false => {
+                operator
+                    .put(0, spot, size, Attributes::default(), Condition::Always)
+                    .await
+            }
+        }
+    };
+    join_all(spots.iter().map(put)).await;
+    bucket
+}
+
+/// Changes the versioning state of both buckets until the faults end.
+pub(super) async fn change_versioning(workload: &Workload, buckets: &Buckets, until: Duration) {
+    let (operator, world) = (Requester::new(OPERATOR, workload, Manners::Patient), &workload.world);
+    let change = async |bucket, versioning: Versioning| {
+        workload.log.set_versioning(bucket, None);
+        if set(&operator, bucket, Setting::Versioning, versioning.document(), until).await {
+            workload.log.set_versioning(bucket, Some(versioning));
+        }
+    };
+    let lock = async {
+        change(&buckets.locked, Versioning::Enabled).await;
+        let document = ObjectLock::default().document();
+        if set(&operator, &buckets.locked, Setting::ObjectLock, Some(document), until).await {
+            workload.log.set_object_lock(&buckets.locked);
+        }
+    };
+    let alternate = async {
+        world.dice.pause(world.shape.safety / 4).await;
+        let states = [Versioning::Enabled, Versioning::Suspended].into_iter().cycle();
+        for versioning in states.take_while(|_| world.dice.now() < until) {
+            change(&buckets.plain, versioning).await;
+            world.dice.pause(world.shape.safety / 2).await;
+        }
+    };
+    tokio::join!(lock, alternate);
+}
+
+/// Retries a change of a setting until it is acknowledged or the time is up, and returns whether it was acknowledged.
+async fn set(
+    operator: &Requester,
+    bucket: &BucketInfo,
+    setting: Setting,
+    document: Option<String>,
+    until: Duration,
+) -> bool {
+    let (session, world) = (&operator.session, &operator.session.world);
+    while world.dice.now() < until {
+        let (bucket, origin) = (bucket.clone(), session.origin(None));
+        let change = SettingsChange::from([(setting, document.clone())]);
+        let told = session.ask(world.dice.below(world.cluster.len()), |store| async move {
+            store.change_settings(&origin, &bucket, change).await
+        });
+        if let Told::Answer(Ok(())) = told.await {
+            return true;
+        }
+        world.dice.wait(RETRY_DELAY).await;
+    }
+    false
+}
+
+/// Runs the lifecycle worker on every node, and restarts it after each crash.
+pub(super) async fn apply_lifecycle(world: &World, until: Duration) {
+    let work = async |at| {
+        while let Some(left) = until.checked_sub(world.dice.now()) {
+            let worker = world.cluster.ask(at, Some(left), |store| async move {
+                store.with_lifecycle_day(DAY_MS).carry_out_lifecycles().await;
+                Ok(())
+            });
+            worker.await;
+            world.dice.wait(RETRY_DELAY).await;
+        }
+    };
+    join_all((0..world.cluster.len()).map(work)).await;
+}

@@ -1,0 +1,205 @@
+//! The histories of all keys, and the versioning state that clients can rely on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::settings::versioning::Versioning;
+
+use super::buckets::{DAY, EXPIRING};
+use crate::history::Condition;
+use crate::history::versions::{self, Action, Content, Id, KeyHistory, Operation, Outcome, Source, Span, Violation};
+use crate::simulation::World;
+use crate::simulation::clients::session::Spot;
+use crate::simulation::faults::harm;
+use crate::simulation::records::account::Account;
+
+/// The name under which a [`Tally`](crate::simulation::Tally) counts the operations of the versioned workload.
+pub const OPERATIONS: &str = "operations on versioned keys";
+/// The number of operations that a report shows.
+const SHOWN_MAX: usize = 40;
+
+/// Clones share their state.
+#[derive(Clone)]
+pub(super) struct Log {
+    world: World,
+    start_ms: u64,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    keys: BTreeMap<String, (Spot, Vec<Operation>)>,
+    /// The state of each bucket that is not being changed, and the time since which it applies.
+    versioning: BTreeMap<String, (Versioning, u64)>,
+    /// The buckets for which Object Lock has been enabled.
+    object_lock: BTreeSet<String>,
+    /// How far all clocks have been advanced.
+    skipped: Duration,
+}
+
+impl Log {
+    pub(super) fn new(world: &World) -> Self {
+        Log {
+            world: world.clone(),
+            start_ms: (world.cluster.right_us() - world.journal.now() / 1000) / 1000,
+            state: Arc::default(),
+        }
+    }
+
+    /// The time of the history, in nanoseconds.
+    pub(super) fn now(&self) -> u64 {
+        self.world.journal.now() + nanos(self.state().skipped)
+    }
+
+    /// Sets all clocks to `offset` ahead of the simulation's time.
+    pub(super) fn advance_clocks(&self, offset: Duration) {
+        self.state().skipped = offset;
+        for at in 0..self.world.cluster.len() {
+            self.world
+                .cluster
+                .set_clock(at, (nanos(offset) / 1000).cast_signed(), 0);
+        }
+        self.world
+            .journal
+            .harm(format!("all clocks advance to {offset:?} ahead"));
+    }
+
+    /// Records that a change of a bucket's versioning state has been acknowledged or, with `None`, has started.
+    pub(super) fn set_versioning(&self, bucket: &BucketInfo, versioning: Option<Versioning>) {
+        let (name, now) = (bucket.name.to_string(), self.now());
+        self.world.journal.harm(format!("versioning of {name}: {versioning:?}"));
+        match versioning {
+            Some(versioning) => self.state().versioning.insert(name, (versioning, now)),
+            None => self.state().versioning.remove(&name),
+        };
+    }
+
+    /// The state of a bucket, if it has not changed since `start`.
+    pub(super) fn versioning_since(&self, bucket: &BucketInfo, start: u64) -> Option<Versioning> {
+        let (versioning, since) = *self.state().versioning.get(bucket.name.as_str())?;
+        (since < start).then_some(versioning)
+    }
+
+    pub(super) fn set_object_lock(&self, bucket: &BucketInfo) {
+        self.state().object_lock.insert(bucket.name.to_string());
+    }
+
+    pub(super) fn has_object_lock(&self, bucket: &BucketInfo) -> bool {
+        self.state().object_lock.contains(bucket.name.as_str())
+    }
+
+    pub(super) fn record(&self, spot: &Spot, span: Span, action: Action, outcome: Outcome) {
+        self.world.tally.count(OPERATIONS);
+        self.world.tally.count(event(&action, &outcome));
+        let (name, mut state) = (format!("{}/{}", spot.bucket.name, spot.key), self.state());
+        let (_, operations) = state.keys.entry(name).or_insert_with(|| (spot.clone(), Vec::new()));
+        operations.push(Operation { span, action, outcome });
+    }
+
+    /// The keys that have a history.
+    pub(super) fn spots(&self) -> Vec<Spot> {
+        self.state().keys.values().map(|(spot, _)| spot.clone()).collect()
+    }
+
+    /// The versions of a key in its last `limit` responses that named any, latest first.
+    pub(super) fn recent_versions(&self, spot: &Spot, limit: usize) -> Vec<(Id, Option<Content>)> {
+        let state = self.state();
+        let key = state.keys.get(&format!("{}/{}", spot.bucket.name, spot.key));
+        let responses = key.into_iter().flat_map(|(_, operations)| operations).rev();
+        let sightings = responses.map(Operation::sightings).filter(|seen| !seen.is_empty());
+        let sightings = sightings.take(limit).flatten();
+        sightings.map(|(id, content)| (id, content.cloned())).collect()
+    }
+
+    /// Describes the first violation of each key.
+    pub(super) fn violations(&self, account: &Account<'_>) -> Vec<String> {
+        let keys = std::mem::take(&mut self.state().keys);
+        let describe = |(name, (spot, operations)): (String, (Spot, Vec<Operation>))| {
+            let history = KeyHistory {
+                operations,
+                noncurrent_expiry: spot.key.contains(EXPIRING).then_some(nanos(DAY)),
+                start_ms: self.start_ms,
+                clock_error: nanos(harm::clock_error_max(&self.world.shape)),
+            };
+            let violation = versions::check(&history).into_iter().next()?;
+            let end = Duration::from_nanos(history.operations[violation.operation].span.end);
+            let (operations, faults) = (show(&history.operations, &violation), account.harm_until(end));
+            Some(format!(
+                "{:?} on {name}, version {:?}\n{operations}{faults}",
+                violation.rule, violation.version
+            ))
+        };
+        keys.into_iter().filter_map(describe).collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The operations that started before the violation was complete, and that are the latest ones or concern its version.
+fn show(operations: &[Operation], violation: &Violation) -> String {
+    let culprit = &operations[violation.operation];
+    let mut shown: Vec<&Operation> = operations
+        .iter()
+        .filter(|other| other.span.start < culprit.span.end)
+        .collect();
+    shown.sort_by_key(|operation| operation.span.start);
+    let recent = shown.len().saturating_sub(SHOWN_MAX);
+    let is_related = |operation: &Operation| {
+        let concerns =
+            |id| operation.target() == Some(id) || matches!(operation.outcome, Outcome::Written(new, _) if new == id);
+        operation == culprit || violation.version.is_some_and(concerns)
+    };
+    let line = |(_, operation): (usize, &Operation)| {
+        let Operation { span, action, outcome } = operation;
+        let [start, end] = [span.start, span.end].map(|time| Duration::from_nanos(time).as_secs_f64());
+        let mark = if operation == culprit { '>' } else { ' ' };
+        format!("{mark}{start:>10.6} {end:>10.6}  {action:?}: {outcome:?}\n")
+    };
+    let shown = shown.into_iter().enumerate();
+    shown
+        .filter(|(index, operation)| *index >= recent || is_related(operation))
+        .map(line)
+        .collect()
+}
+
+/// The name under which an operation is counted.
+fn event(action: &Action, outcome: &Outcome) -> &'static str {
+    match (action, outcome) {
+        (Action::Write(..), Outcome::Unknown(_)) => "versions: a write had an unknown outcome",
+        (Action::Get(_) | Action::ListObjects | Action::ListVersions(_), Outcome::Unknown(_)) => {
+            "versions: a read failed"
+        }
+        (_, Outcome::Unknown(_)) => "versions: a change had an unknown outcome",
+        (Action::Write(Source::Restore(Id::Null), ..), Outcome::Written(..)) => "versions: a null version was restored",
+        (Action::Write(Source::Restore(_), ..), Outcome::Written(..)) => "versions: a version was restored",
+        (Action::Write(Source::Marker, ..), Outcome::Written(..)) => "versions: a delete marker was created",
+        (Action::Write(_, Condition::Always, Some(Versioning::Suspended)), Outcome::Written(..)) => {
+            "versions: the null version was replaced"
+        }
+        (Action::Write(.., Some(Versioning::Suspended)), Outcome::Written(..)) => {
+            "versions: the null version was replaced conditionally"
+        }
+        (Action::Write(.., None), Outcome::Written(..)) => "versions: a write raced with a change of versioning",
+        (Action::Write(_, Condition::Always, _), Outcome::Written(..)) => "versions: an object was written",
+        (_, Outcome::Written(..)) => "versions: an object was written conditionally",
+        (_, Outcome::Refused) => "versions: a precondition failed",
+        (Action::Delete(..), Outcome::Locked) => "versions: a lock prevented a deletion",
+        (_, Outcome::Locked) => "versions: a lock prevented a change",
+        (Action::Delete(..), Outcome::Done) => "versions: a version was deleted",
+        (Action::SetTags(..), Outcome::Done) => "versions: tags were changed",
+        (Action::ChangeLock(Id::Null, _), Outcome::Done) => "versions: the lock of a null version was changed",
+        (Action::ChangeLock(..), Outcome::Done) => "versions: a lock was changed",
+        (Action::ListVersions(window), _) if window.below.is_some() => "versions: a page started within a key",
+        (Action::ListVersions(_) | Action::ListObjects, _) => "versions: a key was listed",
+        (_, Outcome::Found(..)) => "versions: a version was read",
+        _ => "versions: other responses",
+    }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}

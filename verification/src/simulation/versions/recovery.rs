@@ -1,0 +1,224 @@
+//! The checks after the faults have ended: all versions are readable, also after garbage collection, and deleting them releases
+//! everything that they stored.
+
+use std::time::Duration;
+
+use trellis_node::cluster::decode;
+use trellis_node::storage::Blocks;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::object::lock::{Bypass, LockChange};
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::register::Cell;
+use trellis_spec::row::Row;
+
+use super::buckets::{self, Buckets, EXPIRING, OPERATOR};
+use super::requests::id_of;
+use super::{Requester, Workload};
+use crate::history::versions::{Id, Outcome};
+use crate::simulation::World;
+use crate::simulation::checks::wholeness;
+use crate::simulation::clients::session::{Manners, Spot};
+use crate::simulation::cluster::Told;
+use crate::stored;
+
+/// Longer than all retention periods, upload deadlines, clock errors and tombstone ages.
+const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+/// Enough for the collectors to remove an attempt log, the parts that it owns, and their blocks.
+const COLLECTION_TIME: Duration = Duration::from_secs(8);
+/// A replica whose own row is stale examines an owner only in some rounds.
+const RECLAIM_ROUNDS: u32 = 12;
+/// The tables of annotations, current rows, attempt logs, manifests, null versions, parts and versions.
+const OBJECT_TABLES: &[u8] = b"aclmopv";
+/// Background repairs can make a request lose a race.
+const TRIES: usize = 3;
+
+struct Verifier<'a> {
+    operator: Requester,
+    world: &'a World,
+    buckets: &'a Buckets,
+}
+
+pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
+    let (operator, world) = (Requester::new(OPERATOR, workload, Manners::Patient), &workload.world);
+    let verifier = Verifier {
+        operator,
+        world,
+        buckets,
+    };
+    let mut offsets = (1..).map(|steps| CLOCK_STEP * steps);
+    let mut collect = async || {
+        workload.log.advance_clocks(offsets.next().unwrap_or_default());
+        world.dice.wait(COLLECTION_TIME).await;
+    };
+    collect().await;
+    verifier.read_all().await;
+    wholeness::prove(world).await;
+    verifier.compare_listings().await;
+    verifier.expire().await;
+
+    // Restored versions must survive the collection of their sources.
+    verifier.delete(50).await;
+    collect().await;
+    verifier.read_all().await;
+
+    for bucket in buckets.all() {
+        verifier.operator.session.abort_uploads(0, bucket).await;
+    }
+    for round in 1..=RECLAIM_ROUNDS {
+        verifier.delete(100).await;
+        collect().await;
+        match verifier.leftover().await {
+            None => return verifier.delete_buckets().await,
+            Some(leftover) if round == RECLAIM_ROUNDS => verifier.complain(&format!("{leftover} after all deletions")),
+            Some(_) => {}
+        }
+    }
+}
+
+impl Verifier<'_> {
+    fn complain(&self, what: &str) {
+        self.world.journal.complain(format!("without faults, {what}"));
+    }
+
+    fn node(&self) -> usize {
+        self.world.dice.below(self.world.cluster.len())
+    }
+
+    fn spots(&self, bucket: &BucketInfo) -> Vec<Spot> {
+        let spots = self.operator.log.spots().into_iter();
+        spots.filter(|spot| spot.bucket.id == bucket.id).collect()
+    }
+
+    /// The versions in both buckets, by pages of `limit` entries.
+    async fn versions(&self, limit: usize) -> Vec<(Spot, Id)> {
+        let mut versions = Vec::new();
+        for bucket in self.buckets.all() {
+            let spots = self.spots(bucket);
+            let Some(listed) = self.operator.list_versions(self.node(), &spots, "", limit).await else {
+                if !spots.is_empty() {
+                    self.complain(&format!("the versions in {} cannot be listed", bucket.name));
+                }
+                continue;
+            };
+            for entry in listed {
+                let (bucket, key) = (bucket.clone(), entry.key.to_string());
+                versions.push((Spot { bucket, key }, id_of(&entry.version)));
+            }
+        }
+        versions
+    }
+
+    /// Returns the first definite outcome of a request.
+    async fn require(&self, what: &str, spot: &Spot, tries: usize, request: impl AsyncFn(usize) -> Outcome) -> Outcome {
+        let mut outcome = Outcome::Failed;
+        for _ in 0..tries {
+            outcome = request(self.node()).await;
+            if !matches!(outcome, Outcome::Unknown(_) | Outcome::Failed) {
+                return outcome;
+            }
+        }
+        self.complain(&format!(
+            "{what} of {}/{} ended with {outcome:?}",
+            spot.bucket.name, spot.key
+        ));
+        outcome
+    }
+
+    async fn read_all(&self) {
+        let operator = &self.operator;
+        for spot in operator.log.spots() {
+            self.require("GET", &spot, 1, async |at| operator.get(at, &spot, None).await)
+                .await;
+        }
+        for (spot, id) in self.versions(1000).await {
+            let get = async |at| operator.get(at, &spot, Some(id)).await;
+            self.require(&format!("GET of version {id:?}"), &spot, 1, get).await;
+        }
+        for bucket in self.buckets.all() {
+            if !operator.list_objects(self.node(), &self.spots(bucket), "", 5).await {
+                self.complain(&format!("the objects in {} cannot be listed", bucket.name));
+            }
+        }
+    }
+
+    /// Pagination neither skips nor repeats a version. All replicas are in sync, so no earlier attempt can still appear.
+    async fn compare_listings(&self) {
+        let names = |versions: Vec<(Spot, Id)>| versions.into_iter().map(|(spot, id)| (spot.name(), id));
+        let whole: Vec<_> = names(self.versions(1000).await).collect();
+        let paginated: Vec<_> = names(self.versions(2).await).collect();
+        if whole != paginated {
+            self.complain(&format!("pagination changes the listing {whole:?} to {paginated:?}"));
+        }
+    }
+
+    /// The lifecycle rule removes all noncurrent versions that have no legal hold.
+    async fn expire(&self) {
+        let is_expiring = |(spot, _): &(Spot, Id)| spot.key.starts_with(EXPIRING);
+        let before = self.versions(1000).await.into_iter().filter(is_expiring).count();
+        buckets::apply_lifecycle(self.world, self.world.dice.now() + COLLECTION_TIME).await;
+        let after: Vec<_> = self.versions(1000).await.into_iter().filter(is_expiring).collect();
+        let expired = before.saturating_sub(after.len());
+        self.world
+            .tally
+            .add("versions: a version expired after the faults", expired);
+    }
+
+    /// Deletes this percentage of the versions. All retention periods have expired.
+    async fn delete(&self, percent: u32) {
+        let operator = &self.operator;
+        for (spot, id) in self.versions(1000).await {
+            if !self.world.dice.percent(percent) {
+                continue;
+            }
+            let delete = async |at| operator.delete(at, &spot, id, Bypass::None).await;
+            if self.require("DELETE", &spot, TRIES, &delete).await == Outcome::Locked {
+                let release = async |at| operator.change_lock(at, &spot, id, LockChange::LegalHold(false)).await;
+                self.require("the removal of a legal hold", &spot, TRIES, release).await;
+                self.require("DELETE", &spot, TRIES, &delete).await;
+            }
+        }
+    }
+
+    /// Describes something that a node still stores or counts.
+    async fn leftover(&self) -> Option<String> {
+        let cluster = &self.world.cluster;
+        for at in 0..cluster.len() {
+            let rows = cluster
+                .table(at)?
+                .scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX)
+                .ok()?;
+            for (physical, value) in rows.value {
+                let key = stored::parse(&physical).map(|(.., key)| key).unwrap_or_default();
+                let held = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
+                let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table));
+                if let Some(held) = held.filter(|held| is_object && held.content.live().is_some()) {
+                    return Some(format!("node {at} stores the row {} ({held:?})", key.escape_ascii()));
+                }
+            }
+            if let Some(block) = cluster.blocks(at)?.list(None, 1).await.ok()?.found.first() {
+                return Some(format!("node {at} stores the block {block}"));
+            }
+        }
+        let buckets = self.buckets.all().map(BucketInfo::clone);
+        let usage = cluster.ask(0, None, |store| async move { Ok(store.usage(&buckets).await) });
+        let Told::Answer(Ok(usage)) = usage.await else {
+            return Some("the usage is unavailable".to_owned());
+        };
+        let unused = usage.values().filter(|usage| (usage.objects, usage.bytes) == (0, 0));
+        (unused.count() != self.buckets.all().len()).then(|| format!("the usage is {usage:?}"))
+    }
+
+    async fn delete_buckets(&self) {
+        self.world.tally.count("versions: all rows and blocks were reclaimed");
+        for bucket in self.buckets.all() {
+            let (session, deleted) = (&self.operator.session, bucket.clone());
+            let origin = session.origin(None);
+            let told = session.ask(self.node(), |store| async move {
+                store.delete_bucket(&origin, &deleted).await
+            });
+            if let Told::Answer(Err(error)) = told.await {
+                self.complain(&format!("deleting the empty bucket {} failed: {error}", bucket.name));
+            }
+        }
+    }
+}

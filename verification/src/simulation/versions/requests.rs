@@ -1,0 +1,412 @@
+//! Sends requests about versions to a node, and records them with their responses.
+
+use std::future::Future;
+use std::ops::Bound;
+
+use futures_util::StreamExt;
+use trellis_node::store::{ClusterStore, OpenObject};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::lock::{Bypass, Lock, LockChange};
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::store::multipart::Completion;
+use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::versions::{DeleteObject, ListedVersion, ObjectVersion, VersionBound, VersionScan};
+use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::tags;
+
+use super::{Log, Workload};
+use crate::history::Condition;
+use crate::history::versions::{Action, Attributes, Content, Id, Outcome, Source, Span, Window};
+use crate::simulation::clients::session::{Manners, Session, Size, Spot, key, write_condition};
+use crate::simulation::cluster::Told;
+
+/// How often an unconditional completion of a multipart upload is sent.
+const COMPLETE_TRIES: usize = 3;
+
+/// One client's connection to the cluster.
+pub(super) struct Requester {
+    pub(super) session: Session,
+    pub(super) log: Log,
+}
+
+/// The arguments that all requests about a key have.
+struct Request {
+    store: ClusterStore,
+    origin: Origin,
+    bucket: BucketInfo,
+    key: ObjectKey,
+}
+
+impl Requester {
+    pub(super) fn new(number: u32, workload: &Workload, manners: Manners) -> Self {
+        Requester {
+            session: Session::new(number, &workload.world, manners),
+            log: workload.log.clone(),
+        }
+    }
+
+    /// Looks up the bucket first, as the S3 server does. An error is translated to its outcome.
+    async fn send<T, F>(&self, at: usize, spot: &Spot, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let (name, origin) = (spot.bucket.name.clone(), self.session.origin(None));
+        let told = self.session.ask(at, |store| {
+            let work = work(Request {
+                store: store.clone(),
+                origin,
+                bucket: spot.bucket.clone(),
+                key: key(spot),
+            });
+            async move {
+                match store.bucket(&name).await {
+                    Ok(_) => work.await.map(Some),
+                    Err(_) => Ok(None),
+                }
+            }
+        });
+        match told.await {
+            Told::Answer(Ok(Some(response))) => Ok(response),
+            Told::Answer(Ok(None)) | Told::NotSent => Err(Outcome::Failed),
+            Told::Answer(Err(error)) => Err(self.outcome_of(&error)),
+            Told::Crashed | Told::HungUp => Err(Outcome::Unknown("no response".to_owned())),
+        }
+    }
+
+    #[allow(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other error leaves the outcome unknown"
+    )]
+    fn outcome_of(&self, error: &StoreError) -> Outcome {
+        let world = &self.session.world;
+        match error {
+            StoreError::NoSuchKey | StoreError::NoSuchVersion => Outcome::Missing,
+            StoreError::DeleteMarker { version, .. } => Outcome::Found(id_of(version), Content::Marker, None),
+            StoreError::PreconditionFailed => Outcome::Refused,
+            StoreError::ObjectLocked => Outcome::Locked,
+            StoreError::InvalidRequest(_) => Outcome::Failed,
+            _ if world.shape.is_fault_free() && matches!(error, StoreError::Unavailable(_)) => {
+                world
+                    .journal
+                    .complain(format!("a request failed without a fault: {error}"));
+                Outcome::Unknown(error.to_string())
+            }
+            _ => {
+                self.session.note(error);
+                Outcome::Unknown(format!("{error:?}"))
+            }
+        }
+    }
+
+    fn record(&self, spot: &Spot, start: u64, action: Action, result: Result<Outcome, Outcome>) -> Outcome {
+        let (Ok(outcome) | Err(outcome)) = result;
+        let end = self.log.now();
+        self.log.record(spot, Span { start, end }, action, outcome.clone());
+        outcome
+    }
+
+    fn record_write(
+        &self,
+        spot: &Spot,
+        start: u64,
+        source: Source,
+        condition: Condition,
+        result: Result<Outcome, Outcome>,
+    ) -> Outcome {
+        let result = match (result, &source) {
+            (Err(Outcome::Missing), Source::Upload(..) | Source::Marker) => Err(Outcome::Refused),
+            // The error can concern either the source or the condition.
+            (Err(Outcome::Missing), Source::Restore(_)) if !condition.is_always() => Err(Outcome::Failed),
+            (result, _) => result,
+        };
+        let versioning = self.log.versioning_since(&spot.bucket, start);
+        self.record(spot, start, Action::Write(source, condition, versioning), result)
+    }
+
+    pub(super) async fn put(
+        &self,
+        at: usize,
+        spot: &Spot,
+        size: Size,
+        attributes: Attributes,
+        condition: Condition,
+    ) -> Outcome {
+        let ((body, etag), start) = (self.session.body(size), self.log.now());
+        let mut put = PutObject {
+            metadata: Metadata::default(),
+            condition: write_condition(&condition),
+        };
+        attributes.lock.put(&mut put.metadata);
+        put.metadata.change(&tagging(attributes.tags.clone()));
+        let result = self.send(at, spot, |r| async move {
+            let body = Body::from_bytes(body);
+            r.store.put_object(&r.origin, &r.bucket, &r.key, put, body).await
+        });
+        let result = result.await.map(written);
+        self.record_write(spot, start, Source::Upload(etag, attributes), condition, result)
+    }
+
+    /// Writes an object as a multipart upload. All tries to complete it are one operation.
+    pub(super) async fn upload(&self, mut at: usize, spot: &Spot, condition: Condition) -> Outcome {
+        let Some((upload, parts, etag)) = self.session.upload_parts(at, spot).await else {
+            return Outcome::Failed;
+        };
+        let (world, start) = (&self.session.world, self.log.now());
+        let mut result = Err(Outcome::Failed);
+        for number in 0..if condition.is_always() { COMPLETE_TRIES } else { 1 } {
+            let (upload, wanted) = (upload.clone(), write_condition(&condition));
+            let completion = Completion {
+                parts: parts.clone(),
+                ..Completion::default()
+            };
+            let sent = self.send(at, spot, |r| async move {
+                let completed = r
+                    .store
+                    .complete_upload(&r.origin, &r.bucket, &r.key, &upload, completion, wanted);
+                completed.await
+            });
+            let sent = sent.await.map(written);
+            if number == 0 || sent.is_ok() {
+                result = sent;
+            }
+            if !matches!(result, Err(Outcome::Unknown(_))) {
+                break;
+            }
+            at = world.dice.below(world.cluster.len());
+        }
+        if result.is_ok() {
+            world.tally.count("versions: a multipart upload was completed");
+        }
+        self.record_write(
+            spot,
+            start,
+            Source::Upload(etag, Attributes::default()),
+            condition,
+            result,
+        )
+    }
+
+    pub(super) async fn create_marker(&self, at: usize, spot: &Spot, condition: Condition) -> Outcome {
+        let start = self.log.now();
+        let delete = DeleteObject {
+            condition: write_condition(&condition),
+            ..DeleteObject::default()
+        };
+        let result = self.send(at, spot, |r| async move {
+            r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
+        });
+        let result = result.await.map(|deletion| match deletion.version {
+            Some(id) => Outcome::Written(id_of(&id), Content::Marker),
+            None => Outcome::Done,
+        });
+        self.record_write(spot, start, Source::Marker, condition, result)
+    }
+
+    pub(super) async fn restore(&self, at: usize, spot: &Spot, source: Id, condition: Condition) -> Outcome {
+        let (start, wanted) = (self.log.now(), write_condition(&condition));
+        let result = self.send(at, spot, |r| async move {
+            let (key, version) = (&r.key, &version_id(source));
+            r.store
+                .restore_version(&r.origin, &r.bucket, ObjectVersion { key, version }, wanted)
+                .await
+        });
+        // Without versioning, a restore writes nothing.
+        let result = result.await.map(|info| match VersionId::of(&info.metadata) {
+            Some(_) => written(info),
+            None => Outcome::Failed,
+        });
+        self.record_write(spot, start, Source::Restore(source), condition, result)
+    }
+
+    /// Reads a version, and verifies its bytes.
+    pub(super) async fn get(&self, at: usize, spot: &Spot, id: Option<Id>) -> Outcome {
+        let (journal, start) = (&self.session.world.journal, self.log.now());
+        let result = self.send(at, spot, |r| async move {
+            let key = &r.key;
+            match &id.map(version_id) {
+                Some(version) => download(r.store.get_version(&r.bucket, ObjectVersion { key, version }).await?).await,
+                None => download(r.store.get_object(&r.bucket, key).await?).await,
+            }
+        });
+        let result = result.await.map(|(info, bytes)| {
+            if journal.body(info.etag.as_str()).is_none_or(|written| written != bytes) {
+                journal.complain_of(spot.key.clone(), format!("the bytes are not those of {}", info.etag));
+            }
+            let attributes = Attributes {
+                tags: info.metadata.beside.get(tags::HEADER).cloned(),
+                lock: Lock::of(&info.metadata),
+            };
+            let (id, content) = version_in(&info);
+            Outcome::Found(id, content, Some(attributes))
+        });
+        self.record(spot, start, Action::Get(id), result)
+    }
+
+    pub(super) async fn delete(&self, at: usize, spot: &Spot, id: Id, bypass: Bypass) -> Outcome {
+        let start = self.log.now();
+        let delete = DeleteObject {
+            version: Some(version_id(id)),
+            bypass,
+            ..DeleteObject::default()
+        };
+        let result = self.send(at, spot, |r| async move {
+            r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
+        });
+        let result = result.await.map(|_| Outcome::Done);
+        self.record(spot, start, Action::Delete(id, bypass), result)
+    }
+
+    pub(super) async fn set_tags(&self, at: usize, spot: &Spot, id: Id, tags: String) -> Outcome {
+        let (start, change) = (self.log.now(), tagging(Some(tags.clone())));
+        let result = self.send(at, spot, |r| async move {
+            let (key, version) = (&r.key, &version_id(id));
+            r.store
+                .change_version_beside(&r.origin, &r.bucket, ObjectVersion { key, version }, change)
+                .await
+        });
+        let result = result.await.map(|_| Outcome::Done);
+        self.record(spot, start, Action::SetTags(id, tags), result)
+    }
+
+    pub(super) async fn change_lock(&self, at: usize, spot: &Spot, id: Id, change: LockChange) -> Outcome {
+        let start = self.log.now();
+        let result = self.send(at, spot, |r| async move {
+            r.store
+                .change_lock(&r.origin, &r.bucket, &r.key, Some(&version_id(id)), change)
+                .await
+        });
+        let result = result.await.map(|_| Outcome::Done);
+        self.record(spot, start, Action::ChangeLock(id, change), result)
+    }
+
+    /// Lists the objects with a prefix page by page, and records each page for those of `spots` that it covers. Returns whether
+    /// the listing reached its end.
+    pub(super) async fn list_objects(&self, at: usize, spots: &[Spot], prefix: &str, limit: usize) -> bool {
+        let mut after = Some(String::new());
+        while let (Some(from), Some(first)) = (after, spots.first()) {
+            let start = self.log.now();
+            let scan = Scan {
+                prefix: prefix.to_owned(),
+                from: Bound::Excluded(from.clone()),
+                limit,
+            };
+            let Ok(page) = self
+                .send(at, first, |r| async move { r.store.scan(&r.bucket, scan).await })
+                .await
+            else {
+                return false;
+            };
+            let is_covered = |key: &String| *key > from && page.resume.as_ref().is_none_or(|last| key <= last);
+            for spot in spots
+                .iter()
+                .filter(|spot| spot.key.starts_with(prefix) && is_covered(&spot.key))
+            {
+                let entry = page.entries.iter().find(|entry| entry.key.as_str() == spot.key);
+                let etag = entry.map(|entry| entry.etag.as_str().to_owned());
+                self.record(spot, start, Action::ListObjects, Ok(Outcome::Current(etag)));
+            }
+            after = page.resume;
+        }
+        true
+    }
+
+    /// The same for versions, with each page from the next node. Returns all entries if the listing reached its end.
+    pub(super) async fn list_versions(
+        &self,
+        at: usize,
+        spots: &[Spot],
+        prefix: &str,
+        limit: usize,
+    ) -> Option<Vec<ListedVersion>> {
+        let (mut all, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(at);
+        while let Some(from) = next {
+            let start = self.log.now();
+            let scan = VersionScan {
+                prefix: prefix.to_owned(),
+                from: from.clone(),
+                limit,
+            };
+            let page = self.send(nodes.next()?, spots.first()?, |r| async move {
+                r.store.scan_versions(&r.bucket, scan).await
+            });
+            let page = page.await.ok()?;
+            for spot in spots.iter().filter(|spot| spot.key.starts_with(prefix)) {
+                if let Some(window) = window(&spot.key, &from, page.resume.as_ref()) {
+                    let entries = page.entries.iter().filter(|entry| entry.key.as_str() == spot.key);
+                    let outcome = Outcome::Versions(entries.map(listed).collect());
+                    self.record(spot, start, Action::ListVersions(window), Ok(outcome));
+                }
+            }
+            all.extend(page.entries);
+            next = page.resume;
+        }
+        Some(all)
+    }
+}
+
+/// The versions of `key` that a page covers, if any.
+fn window(key: &str, from: &VersionBound, resume: Option<&VersionBound>) -> Option<Window> {
+    // Whether a position precedes all versions of the key, or else the version after which it is.
+    let position = |bound: &VersionBound| match bound {
+        VersionBound::Key(Bound::Unbounded) => (true, None),
+        VersionBound::Key(Bound::Included(other)) => (other.as_str() <= key, None),
+        VersionBound::Key(Bound::Excluded(other)) => (other.as_str() < key, None),
+        VersionBound::After(other, id) => (other.as_str() < key, stamp_of(id).filter(|_| other == key)),
+    };
+    let (starts_before, below) = position(from);
+    let (ends_before, down_to) = resume.map_or((false, None), position);
+    ((starts_before || below.is_some()) && !ends_before).then_some(Window { below, down_to })
+}
+
+async fn download(reader: OpenObject) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
+    let (info, mut bytes) = (reader.info().clone(), Vec::new());
+    let mut stream = reader.read(0..info.size);
+    while let Some(chunk) = stream.next().await {
+        bytes.extend_from_slice(&chunk?);
+    }
+    Ok((info, bytes))
+}
+
+fn tagging(tags: Option<String>) -> BesideChange {
+    BesideChange::from([(tags::HEADER.to_owned(), tags)])
+}
+
+fn written(info: ObjectInfo) -> Outcome {
+    let (id, content) = version_in(&info);
+    Outcome::Written(id, content)
+}
+
+fn version_in(info: &ObjectInfo) -> (Id, Content) {
+    let id = VersionId::of(&info.metadata).map_or(Id::Null, |id| id_of(&id));
+    (id, Content::Object(info.etag.as_str().to_owned()))
+}
+
+fn listed(entry: &ListedVersion) -> (Id, Content, bool) {
+    let etag = entry.object.as_ref().map(|object| object.etag.as_str().to_owned());
+    (
+        id_of(&entry.version),
+        etag.map_or(Content::Marker, Content::Object),
+        entry.is_latest,
+    )
+}
+
+/// A node's version IDs are hexadecimal numbers in the order of the versions.
+fn stamp_of(id: &VersionId) -> Option<u128> {
+    u128::from_str_radix(id.as_str(), 16).ok()
+}
+
+pub(super) fn id_of(id: &VersionId) -> Id {
+    stamp_of(id).map_or(Id::Null, Id::Stamped)
+}
+
+fn version_id(id: Id) -> VersionId {
+    match id {
+        Id::Null => VersionId::null(),
+        Id::Stamped(stamp) => VersionId::parse(&format!("{stamp:032x}")).expect("digits are valid in an ID"),
+    }
+}
