@@ -95,14 +95,16 @@ impl Restore {
     pub(super) fn run(self) -> CliResult {
         let target = self.target.strip_prefix("s3://").unwrap_or(&self.target);
         let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
-        let now_ms = Env::real().clock.wall_us() / 1000;
-        let job = Job {
-            options: &self,
-            bucket: path_part(bucket)?,
-            prefix,
-            to_ms: self.to.resolve(now_ms)?,
-        };
-        self.asking.ask(async |mut node| job.run(&mut node, now_ms).await)
+        self.asking.ask(async |mut node| {
+            let now_ms = Env::real().clock.wall_us() / 1000;
+            let job = Job {
+                options: &self,
+                bucket: path_part(bucket)?,
+                prefix,
+                to_ms: self.to.resolve(now_ms)?,
+            };
+            job.run(&mut node, now_ms).await
+        })
     }
 }
 
