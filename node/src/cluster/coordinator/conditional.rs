@@ -67,6 +67,12 @@ impl Coordinator {
         // A versioned gate rejects the promises for an object's row.
         let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
         match ended.outcome {
+            ConditionalOutcome::Written(_) if is_object && ended.gate.invalidates_unversioned_swap::<NodeRules>() => {
+                Err(ClusterError::Unknown.into())
+            }
+            ConditionalOutcome::Refused(_) if is_object && ended.gate.invalidates_unversioned_read::<NodeRules>() => {
+                Err(ClusterError::Gated.into())
+            }
             ConditionalOutcome::Written(accepted) => Ok(Swapped::Written(accepted)),
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
