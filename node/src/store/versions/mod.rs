@@ -25,6 +25,8 @@ use crate::cluster::{ClusterError, Coordinator, KeyCommand, KeyOptions, KeyOutco
 
 /// How often a request is sent after a gate rejected it and the bucket turned out to be in use.
 pub(super) const GATE_TRIES: usize = 3;
+/// The number of keys that are reconciled in the background. Beyond it, requests wait for their own reconciliation.
+const BACKGROUND_KEYS_MAX: usize = 256;
 
 /// Runs operations on the keys of versioned buckets.
 pub(super) struct Versions {
@@ -111,7 +113,11 @@ impl Versions {
         match version {
             // Only a legacy object can lack its body, if the replicas that were asked for it did not respond.
             Some(head) if fetch == Fetch::Full && !head.is_whole() && id.is_none() => {
-                Box::pin(self.find(bucket, key, Some(head.id), fetch)).await
+                match Box::pin(self.find(bucket, key, Some(head.id), fetch)).await? {
+                    Some(whole) if whole.is_legacy() => Ok(Some(whole)),
+                    // It has been deleted or replaced since.
+                    Some(_) | None => Box::pin(self.find(bucket, key, None, fetch)).await,
+                }
             }
             version => Ok(version),
         }
@@ -122,6 +128,11 @@ impl Versions {
     pub(super) async fn reconcile_later(self: &Arc<Self>, bucket: &BucketInfo, key: &ObjectKey) {
         let Ok(state) = self.state(bucket).await else { return };
         let target = target(bucket, key, state);
+        if self.reconciling().len() >= BACKGROUND_KEYS_MAX {
+            let options = KeyOptions::default();
+            self.coordinator.run_key(&target, KeyCommand::Reconcile, options).await;
+            return;
+        }
         let is_running = *(self.reconciling().entry(target.key.clone()))
             .and_modify(|has_changed| *has_changed = true)
             .or_insert(false);
