@@ -10,14 +10,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_s3api::object::hex;
 use trellis_spec::gate::Gate;
-use trellis_spec::layout::{Member, initial};
+use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::register::{Accepted, Cell, Content, OpId};
 use trellis_spec::row::{
     AccessKey, Address, Annotation, Base, Block, BlockName, BlockReference, Body, Bucket, BucketId, BucketName,
     BucketState, Completion, Document, Entry, Extended, Grant, Inline, KeyRights, Manifest, NeededBy, Object, Page,
-    PageRef, Part, PartRef, Row, Upload, UploadId, UploadState, VersionId,
+    PageRef, Part, PartRef, Row, Upload, UploadId, UploadState, VersionId, VersionedKey,
 };
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::attempts::{Attempt, AttemptLog};
+use trellis_spec::version::lock::{Lock, Mode, Retention};
+use trellis_spec::version::{self, RowId, State, Version};
 
 use crate::cluster::replica::tallies::Tally;
 use crate::cluster::{decode, encode};
@@ -217,6 +220,54 @@ fn addresses() -> [(&'static str, Address); 11] {
     ]
 }
 
+/// The rows and keys of format 8.
+fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
+    let stamp = Stamp::new(300, 2);
+    let id = version::VersionId::Stamped(stamp);
+    let retention = |mode| Some(Retention { mode, until_ms: 400 });
+    let locked = Version {
+        id,
+        stamp,
+        state: State::Live,
+        body: version::Body::Object(object(Body::Blocks(vec![block()]))),
+        lock: Lock {
+            retention: retention(Mode::Compliance),
+            legal_hold: true,
+        },
+        revision: 3,
+    };
+    let marker = Version {
+        id: version::VersionId::Null,
+        state: State::Pending,
+        body: version::Body::DeleteMarker,
+        lock: Lock::default(),
+        ..locked
+    };
+    let log = AttemptLog {
+        object: VERSION,
+        attempts: vec![Attempt { id, stamp }],
+    };
+    let rows = [
+        ("version", Row::Version(locked)),
+        ("delete-marker", Row::Version(marker)),
+        ("attempt-log", Row::AttemptLog(log)),
+        ("gate-enabled", Row::Gate(Gate::Enabled)),
+        ("gate-suspended", Row::Gate(Gate::Suspended)),
+        ("gate-closed-versioned", Row::Gate(Gate::ClosedVersioned)),
+    ];
+    let (bucket, key) = (BUCKET, b"k\0ey".to_vec());
+    let key = VersionedKey { bucket, shard: 0, key };
+    let partition = key.placement().partition(layout).0;
+    let addresses = [
+        ("current", key.row(RowId::Current)),
+        ("version", key.version(id)),
+        ("attempt-log", key.attempt_log(VERSION)),
+    ];
+    let rows = rows.map(|(name, row)| (format!("row {name}"), kept(&cell(Content::Value(row)))));
+    let keys = addresses.map(|(name, address)| (format!("key {name} in {partition}"), address.key));
+    rows.into_iter().chain(keys).collect()
+}
+
 #[test]
 fn what_was_written_is_written_so_for_ever() {
     let member = |node: u8| Member::storage([node; 32], [node; 16], format!("zone-{node}"), 1 << 40);
@@ -248,6 +299,7 @@ fn what_was_written_is_written_so_for_ever() {
         let partition = address.placement.partition(&layout).0;
         now.push((format!("key {name} in {partition}"), address.key));
     }
+    now.extend(versioned(&layout));
     let now: Vec<String> = now
         .iter()
         .map(|(name, bytes)| format!("{name}: {}", hex(bytes)))

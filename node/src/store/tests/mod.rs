@@ -21,6 +21,7 @@ mod rights;
 mod round_trips;
 mod secrets;
 mod unfinished;
+mod versions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,15 +70,19 @@ fn start(
 
 /// Three nodes, each in a zone of its own.
 fn three(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
-    let members: Vec<Member> = (1..=3).map(member).collect();
-    let layout = initial(members.clone(), 3, 16).unwrap();
     let limits = Limits {
         block_bytes: 1 << 18,
         ..Limits::default()
     };
+    three_with(simulation, network, &limits)
+}
+
+fn three_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
+    let members: Vec<Member> = (1..=3).map(member).collect();
+    let layout = initial(members.clone(), 3, 16).unwrap();
     let fresh = |(name, member)| {
         let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
-        start(network, &simulation.node(name), &limits, &layout, member, disks)
+        start(network, &simulation.node(name), limits, &layout, member, disks)
     };
     ["one", "two", "three"].into_iter().zip(&members).map(fresh).collect()
 }

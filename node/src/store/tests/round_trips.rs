@@ -12,13 +12,17 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
+use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::row::{Body as Stored, Completion, Object, PageRef, UploadState};
 use trellis_spec::stamp::Stamp;
 
-use super::{ClusterStore, three};
+use super::{ClusterStore, three, three_with};
+use crate::cluster::Limits;
 use crate::store::ids::upload_id;
 use crate::store::support::CoordinatorExt;
 use crate::store::uploads::assembly::fingerprint;
@@ -296,4 +300,58 @@ async fn claim_without_a_manifest(client: &Client, upload: &UploadId, asked: &As
         .move_upload(&found, store.coordinator.fresh_op(), state)
         .await;
     assert!(moved.unwrap().is_some());
+}
+
+#[test]
+fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
+    // The bucket stays cached for the whole test, as it does for S3 requests.
+    Simulation::run(1, |simulation| async move {
+        let faults = Faults {
+            delay_min: ROUND_TRIP / 2,
+            jitter_max: Duration::ZERO,
+            ..Faults::none()
+        };
+        let limits = Limits {
+            control_cache_ms: 600_000,
+            ..Limits::default()
+        };
+        let stores = three_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
+        let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
+        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let client = Client {
+            simulation,
+            stores,
+            origin,
+            bucket,
+        };
+        let (store, origin, bucket) = (client.store(), &client.origin, &client.bucket);
+        client.put("legacy", 10, WriteCondition::none()).await;
+        let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
+        store.change_settings(origin, bucket, enable).await.unwrap();
+        store.settings(bucket).await.unwrap();
+
+        assert_eq!(client.put("a", 10, WriteCondition::none()).await, 1);
+        assert_eq!(client.put("a", 11, WriteCondition::none()).await, 1);
+        assert_eq!([client.get("a").await, client.get("legacy").await], [(1, 11), (1, 10)]);
+        assert_eq!(client.put("large", 1 << 20, WriteCondition::none()).await, 3);
+        assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
+        let (key, marker) = (key("a"), DeleteObject::default());
+        let (cost, marker) = client.cost(store.delete(origin, bucket, &key, marker)).await;
+        assert_eq!(cost, 1);
+
+        let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
+        let (cost, objects) = client.cost(store.scan(bucket, Scan { prefix, from, limit })).await;
+        assert_eq!((cost, objects.entries.len()), (1, 3));
+        let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
+        let (cost, versions) = client
+            .cost(store.scan_versions(bucket, VersionScan { prefix, from, limit }))
+            .await;
+        assert_eq!((cost, versions.entries.len()), (1, 6));
+
+        let by_id = DeleteObject {
+            version: marker.version,
+            ..DeleteObject::default()
+        };
+        assert_eq!(client.cost(store.delete(origin, bucket, &key, by_id)).await.0, 2);
+    });
 }
