@@ -79,6 +79,53 @@ share() {
 }
 check mc: share download share
 
+readonly versioned=$bucket-versions locked=$bucket-locked
+
+versions() {
+  "$mc" mb "$versioned"
+  "$mc" version enable "$versioned"
+  says enabled "$mc" version info "$versioned"
+  echo one | "$mc" pipe "$versioned/file"
+  echo two | "$mc" pipe "$versioned/file"
+  "$mc" rm "$versioned/file"
+  [[ $("$mc" ls --versions "$versioned" | wc -l) == 3 ]]
+  nothing_from "$mc" ls "$versioned"
+}
+check mc: version enable, ls --versions versions
+
+undo() {
+  "$mc" undo "$versioned/file"
+  [[ $("$mc" cat "$versioned/file") == two ]]
+  "$mc" undo "$versioned/file"
+  [[ $("$mc" cat "$versioned/file") == one ]]
+  "$mc" version suspend "$versioned"
+  says suspended "$mc" version info "$versioned"
+  "$mc" rb --force "$versioned"
+}
+check mc: undo, version suspend undo
+
+retention() {
+  "$mc" mb --with-lock "$locked"
+  "$mc" retention set --default governance 1d "$locked"
+  says GOVERNANCE "$mc" retention info --default "$locked"
+  "$mc" cp file "$locked/file"
+  "$mc" retention set governance 2d "$locked/file"
+  says GOVERNANCE "$mc" retention info "$locked/file"
+  fails_with 'object lock' "$mc" rm --versions --force "$locked/file"
+  [[ $("$mc" cat "$locked/file") == hello ]]
+}
+check mc: mb --with-lock, retention retention
+
+legal_hold() {
+  "$mc" legalhold set "$locked/file"
+  says ON "$mc" legalhold info "$locked/file"
+  fails_with 'object lock' "$mc" rm --versions --force --bypass "$locked/file"
+  "$mc" legalhold clear "$locked/file"
+  "$mc" rm --versions --force --bypass "$locked/file"
+  "$mc" rb "$locked"
+}
+check mc: legalhold, rm --bypass legal_hold
+
 remove() {
   "$mc" rb --force "$bucket"
   "$mc" ls store >buckets

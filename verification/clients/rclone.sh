@@ -66,6 +66,21 @@ modified() {
 }
 check rclone: modification times are kept modified
 
+versions() {
+  local versioned=$remote-versions between
+  rclone mkdir "$versioned"
+  says Enabled rclone backend versioning "$versioned" Enabled
+  echo one | rclone rcat "$versioned/file"
+  between=$(date --utc +%Y-%m-%dT%H:%M:%S.%NZ)
+  echo second | rclone rcat "$versioned/file"
+  echo later | rclone rcat "$versioned/later"
+  [[ $(rclone --s3-version-at "$between" lsf "$versioned") == file ]]
+  [[ $(rclone --s3-version-at "$between" cat "$versioned/file") == one ]]
+  [[ $(rclone --s3-versions lsf "$versioned" | wc -l) == 3 ]]
+  rclone purge "$versioned"
+}
+check rclone: --s3-version-at and --s3-versions versions
+
 purge() {
   rclone purge "$remote"
   rclone lsd store: >buckets

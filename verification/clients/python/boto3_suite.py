@@ -500,17 +500,35 @@ def media():
             assert fetch(url)[0] == status
 
 
-@check("versioning is refused, not ignored")
-def versioning():
-    enabled = {"Status": "Enabled"}
-    fails("NotImplemented", 501, s3.put_bucket_versioning, Bucket=BUCKET, VersioningConfiguration=enabled)
-    s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Suspended"})
+@check("without versioning, every object is a null version")
+def null_versions():
     assert "Status" not in s3.get_bucket_versioning(Bucket=BUCKET)
     assert "VersionId" not in put("plain")
     versions = s3.list_object_versions(Bucket=BUCKET, Prefix="plain")["Versions"]
     assert [(version["Key"], version["VersionId"], version["IsLatest"]) for version in versions] == [("plain", "null", True)]
     fails("InvalidArgument", 400, s3.delete_object, Bucket=BUCKET, Key="plain", VersionId="some-version")
     assert get("plain") == b"x"
+
+
+@check("versions, delete markers and a legal hold")
+def versioning():
+    bucket = BUCKET + "-versions"
+    s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+    target = {"Bucket": bucket, "Key": "file"}
+    held = s3.put_object(**target, Body=b"one", ObjectLockLegalHoldStatus="ON")["VersionId"]
+    newer = s3.put_object(**target, Body=b"two")["VersionId"]
+    marker = s3.delete_object(**target)["VersionId"]
+    fails("NoSuchKey", 404, s3.get_object, **target)
+    pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1})
+    listed = [entry["VersionId"] for page in pages for entry in page.get("DeleteMarkers", []) + page.get("Versions", [])]
+    assert listed == [marker, newer, held]
+    for version in (marker, newer):
+        s3.delete_object(**target, VersionId=version)
+    fails("AccessDenied", 403, s3.delete_object, **target, VersionId=held)
+    assert s3.get_object(**target)["Body"].read() == b"one"
+    s3.put_object_legal_hold(**target, LegalHold={"Status": "OFF"})
+    s3.delete_object(**target, VersionId=held)
+    s3.delete_bucket(Bucket=bucket)
 
 
 @check("error codes")
