@@ -5,14 +5,16 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
+use hyper::{Method, StatusCode};
 use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
 use trellis_verification::history::Condition;
-use trellis_verification::s3client::{Recorder, Session};
+use trellis_verification::s3client::{Connection, Recorder, Request, Session, Target};
 
 use super::program::trellis;
 
-const FORMATS: [&str; 5] = ["format-3", "format-4", "format-5", "format-6", "format-7"];
+const FORMATS: [&str; 6] = ["format-3", "format-4", "format-5", "format-6", "format-7", "format-8"];
 /// What is in the bucket `kept`, and how long it is. `parts` was uploaded in two parts; `gone` was deleted. From
 /// format 5 on `small` is encrypted, and from format 6 on it has an annotation. In format 7 `empty` is encrypted too.
 const OBJECTS: [(&str, usize); 4] = [
@@ -23,6 +25,30 @@ const OBJECTS: [(&str, usize); 4] = [
 ];
 /// Only in format 7: an encrypted multipart object with two chunks.
 const AUTHENTICATED: (&str, usize) = ("encrypted-part", 66_000);
+
+/// In format 8, the bucket has versioning. `small` and `gone` have a noncurrent null version, that of `gone` is under a
+/// legal hold, and `blocks` is retained until 2100.
+async fn assert_versions_and_locks(target: &Target) {
+    let mut connection = Connection::new(target.endpoints[0].clone());
+    let get = |key| Request::new(Method::GET, "kept", key);
+    let null = |request: Request| request.with_query("versionId", "null");
+    for (request, status, text) in [
+        (null(get("small")), StatusCode::OK, "older"),
+        (null(get("gone")), StatusCode::OK, "hidden"),
+        (get("blocks").with_query("retention", ""), StatusCode::OK, "2100-01-01"),
+        (get("").with_query("versions", ""), StatusCode::OK, "<DeleteMarker>"),
+        (
+            null(Request::new(Method::DELETE, "kept", "gone")),
+            StatusCode::FORBIDDEN,
+            "AccessDenied",
+        ),
+    ] {
+        let response = connection.exchange(&request, &target.credentials, Duration::from_secs(60));
+        let response = response.await.unwrap();
+        let body = String::from_utf8_lossy(&response.body);
+        assert!(response.status == status && body.contains(text), "{request}: {body}");
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_all_formats_open_whole_and_go_on() {
@@ -67,6 +93,9 @@ async fn folders_of_all_formats_open_whole_and_go_on() {
                 None,
                 "{format}, {start}"
             );
+            if format == "format-8" {
+                assert_versions_and_locks(cluster.target()).await;
+            }
             cluster.kill(0).await.unwrap();
             cluster.start_again(0).unwrap();
             cluster.wait_until_ready(0).await.unwrap();

@@ -353,5 +353,9 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
             ..DeleteObject::default()
         };
         assert_eq!(client.cost(store.delete(origin, bucket, &key, by_id)).await.0, 2);
+
+        let (upload, parts) = client.upload("film").await;
+        let completion = client.complete("film", &upload, &parts, WriteCondition::none());
+        assert_eq!(client.cost(completion).await.0, 7);
     });
 }
