@@ -71,7 +71,9 @@ versions() {
   rclone mkdir "$versioned"
   says Enabled rclone backend versioning "$versioned" Enabled
   echo one | rclone rcat "$versioned/file"
-  between=$(date --utc +%Y-%m-%dT%H:%M:%S.%NZ)
+  between=$(date --utc +%FT%TZ)
+  # S3 reports modification times in whole seconds, so the later versions must be written in a later second.
+  while [[ $(date --utc +%FT%TZ) == "$between" ]]; do sleep 0.1; done
   echo second | rclone rcat "$versioned/file"
   echo later | rclone rcat "$versioned/later"
   [[ $(rclone --s3-version-at "$between" lsf "$versioned") == file ]]
