@@ -7,6 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { open, portray, signedIn } from "./browser.mjs";
 import { loseAndReplace } from "./replace.mjs";
 import { checkSources } from "./sources.mjs";
+import { versionChecks } from "./versions.mjs";
 
 const { CLIENTS, CONSOLE, TRELLIS, RUN, AWS_ACCESS_KEY_ID: key, AWS_SECRET_ACCESS_KEY: secret } = process.env;
 const BUCKET = `console-${RUN}`;
@@ -205,6 +206,8 @@ const checks = {
     await dialog.getByRole("alert").getByText("not empty").waitFor();
     await button("Cancel", dialog).click();
   },
+
+  ...versionChecks(browser, page, CONSOLE, RUN),
 
   "every page, for every eye": async () => {
     const pages = {

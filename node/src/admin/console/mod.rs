@@ -21,6 +21,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &[u8])] = files![
     "console.css"
+    "copy.js"
     "folder.svg"
     "health.js"
     "icon.svg"
@@ -29,18 +30,24 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/bucket.js"
     "pages/buckets.js"
     "pages/cluster.js"
+    "pages/delete.js"
     "pages/files.js"
+    "pages/history.js"
     "pages/keys.js"
+    "pages/lifecycle.js"
+    "pages/lock.js"
     "pages/object.js"
     "pages/objects.js"
     "pages/overview.js"
     "pages/replacement.js"
+    "pages/restore.js"
     "pages/rules.js"
     "pages/settings.js"
     "pages/sharing.js"
     "pages/signin.js"
     "pages/staged.js"
     "pages/uploads.js"
+    "pages/versioning.js"
     "s3.js"
     "session.js"
     "sign.js"
@@ -52,6 +59,7 @@ const FILES: &[(&str, &[u8])] = files![
     "vendor/licenses.txt"
     "vendor/preact.mjs"
     "vendor/sha256.mjs"
+    "versions.js"
 ];
 
 /// Nothing but what comes from this port is run, shown or asked, and no other page may show these.

@@ -5,8 +5,9 @@ import { authorize, encode, encodeQuery, presign } from "./sign.js";
 
 /**
  * @typedef {import("./sign.js").Texts} Texts
- * @typedef {{ key: string, size: number, modified: Date }} Item
- * @typedef {{ folders: string[], items: Item[], next: string | null }} Page
+ * @typedef {{ key: string, size: number, modified: Date, version?: string, isDeleted?: boolean }} Item Without `version`, it is
+ *   the current version.
+ * @typedef {{ folders: string[], items: Item[], next: string | null, deletedFolders?: string[] }} Page
  */
 
 const PREFIX = "/s3";
@@ -47,11 +48,18 @@ export const parse = (text) => new DOMParser().parseFromString(text, "applicatio
 /** The text of the first element of a name. @param {ParentNode | undefined} from @param {string} name */
 export const read = (from, name) => from?.querySelector(name)?.textContent ?? "";
 
-/** A page of a folder. @param {string} bucket @param {string} prefix @param {string | null} token @param {number} [count] @returns {Promise<Page>} */
-export async function list(bucket, prefix, token, count = 200) {
+/** A key or prefix in a listing with `encoding-type=url`. @param {ParentNode} from @param {string} name */
+export const decodedKey = (from, name) => decodeURIComponent(read(from, name).replaceAll("+", " "));
+
+/** A page of a folder.
+ * @param {string} bucket @param {string} prefix @param {string | null} token @param {number} [count]
+ * @param {string | null} [after] The key after which the first page starts.
+ * @returns {Promise<Page>}
+ */
+export async function list(bucket, prefix, token, count = 200, after = null) {
   /** @type {Texts} */
   const query = { "list-type": "2", delimiter: "/", "encoding-type": "url", "max-keys": String(count), prefix };
-  return listing(bucket, query, token);
+  return listing(bucket, after ? { ...query, "start-after": after } : query, token);
 }
 
 /** A page of everything below a prefix. @param {string} bucket @param {string} prefix @param {string | null} token */
@@ -63,12 +71,10 @@ export async function listAll(bucket, prefix, token) {
 async function listing(bucket, query, token) {
   const asked = token ? { ...query, "continuation-token": token } : query;
   const xml = parse((await call("GET", `/${bucket}`, { query: asked })).text);
-  const name = (/** @type {Element} */ entry, /** @type {string} */ tag) =>
-    decodeURIComponent(read(entry, tag).replaceAll("+", " "));
   return {
-    folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => name(entry, "Prefix")),
+    folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => decodedKey(entry, "Prefix")),
     items: [...xml.querySelectorAll("Contents")].map((entry) => ({
-      key: name(entry, "Key"),
+      key: decodedKey(entry, "Key"),
       size: Number(read(entry, "Size")),
       modified: new Date(read(entry, "LastModified")),
     })),
@@ -76,15 +82,24 @@ async function listing(bucket, query, token) {
   };
 }
 
-/** Deletes objects; the answer names those that are still there. @param {string} bucket @param {string[]} keys */
-export async function removeObjects(bucket, keys) {
+/** @param {boolean} bypassesGovernance @returns {Texts} */
+export const bypassHeader = (bypassesGovernance) =>
+  bypassesGovernance ? { "x-amz-bypass-governance-retention": "true" } : {};
+
+/** Deletes objects, or permanently deletes the given versions of them. Returns the failures.
+ * @param {string} bucket @param {{ key: string, version?: string }[]} targets @param {boolean} [bypassesGovernance]
+ */
+export async function removeObjects(bucket, targets, bypassesGovernance = false) {
   /** @type {{ key: string, message: string }[]} */
   const failed = [];
-  for (let first = 0; first < keys.length; first += DELETE_MAX) {
-    const some = keys.slice(first, first + DELETE_MAX);
-    const objects = some.map((key) => `<Object><Key>${inXml(key)}</Key></Object>`).join("");
-    const body = `<Delete><Quiet>true</Quiet>${objects}</Delete>`;
-    const { text } = await call("POST", `/${bucket}`, { query: { delete: "" }, body });
+  const headers = bypassHeader(bypassesGovernance);
+  for (let first = 0; first < targets.length; first += DELETE_MAX) {
+    const objects = targets.slice(first, first + DELETE_MAX).map(({ key, version }) => {
+      const id = version === undefined ? "" : `<VersionId>${inXml(version)}</VersionId>`;
+      return `<Object><Key>${inXml(key)}</Key>${id}</Object>`;
+    });
+    const body = `<Delete><Quiet>true</Quiet>${objects.join("")}</Delete>`;
+    const { text } = await call("POST", `/${bucket}`, { query: { delete: "" }, headers, body });
     for (const error of parse(text).querySelectorAll("Error")) {
       failed.push({ key: read(error, "Key"), message: read(error, "Message") });
     }

@@ -31,6 +31,9 @@ export function who() {
   return credentials;
 }
 
+/** The time on the node, in milliseconds since the Unix epoch. */
+export const now = () => Date.now() + who().offsetMs;
+
 /** Keeps the key, if the node knows it. @param {string} key @param {string} secret */
 export async function signIn(key, secret) {
   const answer = await reach("/v1/me", {});

@@ -35,7 +35,7 @@ export function authorize(who, { method, path, query = {}, headers = {}, body })
   /** @type {Texts} */
   const signed = { host: location.host, "x-amz-content-sha256": hash, "x-amz-date": date };
   for (const [name, value] of Object.entries(headers)) {
-    if (name.startsWith("x-amz-")) signed[name] = value;
+    if (name.startsWith("x-amz-")) signed[name] = value.replace(/ +/g, " ");
   }
   const names = Object.keys(signed).sort();
   const lines = names.map((name) => `${name}:${signed[name]}\n`).join("");
@@ -77,7 +77,9 @@ function scopeOf(who, date) {
 /** @param {Credentials} who @param {string} date @param {string} canonical */
 function sign(who, date, canonical) {
   const scope = scopeOf(who, date);
-  const text = ["AWS4-HMAC-SHA256", date, scope, sha256(canonical)].join("\n");
+  // Browsers send each character of a header value as one byte, not as UTF-8.
+  const hash = sha256(Array.from(canonical, (character) => character.charCodeAt(0)));
+  const text = ["AWS4-HMAC-SHA256", date, scope, hash].join("\n");
   /** @type {string | number[]} */
   let key = `AWS4${who.secret}`;
   for (const part of scope.split("/")) key = sha256.hmac.array(key, part);

@@ -46,6 +46,15 @@ export function duration(seconds) {
 /** @param {Date | number} when */
 export const date = (when) => new Date(when).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" });
 
+/** A date with seconds, which distinguish versions. @param {Date | number} when */
+export const exactDate = (when) => new Date(when).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+
+/** The value of a `datetime-local` field, in whole seconds. @param {Date | number} when */
+export function localInput(when) {
+  const time = new Date(when);
+  return new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+}
+
 /** The prefix of a node's ID that commands print. */
 export const shortId = (/** @type {string} */ id) => id.slice(0, 16);
 

@@ -126,6 +126,23 @@ export const Name = ({ text }) =>
     index % 2 ? html`<span class="hidden-sign" title="Invisible character">${codePoint(piece)}</span>` : piece,
   )}</bdi>`;
 
+/** @param {{ label: string, checked: boolean, disabled?: boolean, role?: string, onChange: (checked: boolean) => void }} props */
+export const Checkbox = ({ label, onChange, ...input }) =>
+  html`<label>
+    <input type="checkbox" ...${input} onChange=${(/** @type {any} */ { target }) => onChange(target.checked)} /> ${label}
+  </label>`;
+
+/** Buttons for the previous and the next page. `pages` has the token of each page up to the one that is shown.
+ * @param {{ label: string, pages: (string | null)[], next?: string | null, onTurn: (pages: (string | null)[]) => void }} props
+ */
+export const Pager = ({ label, pages, next, onTurn }) =>
+  (pages.length > 1 || next) &&
+  html`<nav class="pages" aria-label=${label}>
+    <button type="button" disabled=${pages.length === 1} onClick=${() => onTurn(pages.slice(0, -1))}>Previous</button>
+    <span>Page ${pages.length}</span>
+    <button type="button" disabled=${!next} onClick=${() => onTurn([...pages, next ?? null])}>Next</button>
+  </nav>`;
+
 /** The dialog that a page shows, if any. Closing it leaves alone the one that took its place. */
 export function useDialog() {
   const [dialog, open] = useState(/** @type {any} */ ({}));

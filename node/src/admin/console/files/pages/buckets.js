@@ -3,11 +3,14 @@
 import { call } from "../s3.js";
 import { admin } from "../session.js";
 import { bytes, count, date } from "../text.js";
-import { FormDialog, html, Name, Problem, useLoad } from "../ui.js";
+import { Checkbox, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
+import { setVersioning } from "../versions.js";
+import { LockWarning } from "./versioning.js";
 
 /**
  * @typedef {import("../main.js").PageProps} PageProps
+ * @typedef {{ hasVersioning: boolean, hasLock: boolean }} Options
  * @typedef {{ objects: number, bytes: number }} Usage
  * @typedef {"permission" | "policy" | "acl" | "website"} Exposure
  * @typedef {{ key: string, name: string, writes: boolean }} Right
@@ -30,9 +33,21 @@ export function AllBuckets({ me, refreshMe }) {
   const { value, error, reload } = useLoad(() => admin("GET", "/v1/buckets"), [me]);
   // Operators see all buckets, and others those that are their own.
   const shared = me.operator ? [] : me.buckets.filter(({ owns }) => !owns);
-  const made = async (/** @type {string} */ name) => {
-    await call("PUT", `/${name}`);
-    await Promise.all([refreshMe(), reload()]);
+  const made = async (/** @type {string} */ name, /** @type {Options} */ { hasVersioning, hasLock }) => {
+    // Creating a bucket that the key already owns can succeed, and must not change its settings.
+    if (hasVersioning && me.buckets.some((bucket) => bucket.name === name)) {
+      throw new Error("This bucket already exists. Change its versioning in its settings, or choose another name.");
+    }
+    await call("PUT", `/${name}`, { headers: hasLock ? { "x-amz-bucket-object-lock-enabled": "true" } : {} });
+    try {
+      if (hasVersioning && !hasLock) await setVersioning(name, "Enabled");
+    } catch (error) {
+      throw new Error(
+        `The bucket was created, but versioning was not enabled: ${/** @type {Error} */ (error).message}`,
+      );
+    } finally {
+      await Promise.all([refreshMe(), reload()]);
+    }
     location.hash = `/buckets/${name}`;
   };
   return html`
@@ -48,12 +63,15 @@ export function AllBuckets({ me, refreshMe }) {
   `;
 }
 
-/** @param {{ make: (name: string) => Promise<void>, onClose: () => void }} props */
-const NewBucket = ({ make, onClose }) =>
-  html`<${FormDialog}
+/** @param {{ make: (name: string, options: Options) => Promise<void>, onClose: () => void }} props */
+function NewBucket({ make, onClose }) {
+  const [wantsVersioning, setWantsVersioning] = useState(false);
+  const [hasLock, setHasLock] = useState(false);
+  const hasVersioning = wantsVersioning || hasLock;
+  return html`<${FormDialog}
     title="New bucket"
     button="Create"
-    save=${(/** @type {FormData} */ form) => make(String(form.get("name")).trim())}
+    save=${(/** @type {FormData} */ form) => make(String(form.get("name")).trim(), { hasVersioning, hasLock })}
     onClose=${onClose}
   >
     <label>
@@ -61,7 +79,11 @@ const NewBucket = ({ make, onClose }) =>
       <input name="name" required autofocus pattern="[a-z0-9][a-z0-9.\\-]{1,61}[a-z0-9]" spellcheck="false" autocapitalize="off" />
     </label>
     <p class="hint">Use 3 to 63 lowercase letters, digits, dots and hyphens.</p>
+    <${Checkbox} label="Versioning: keep overwritten and deleted objects" checked=${hasVersioning} disabled=${hasLock} onChange=${setWantsVersioning} />
+    <${Checkbox} label="Object Lock: allow retention and legal holds" checked=${hasLock} onChange=${setHasLock} />
+    ${hasLock && html`<${LockWarning} />`}
   <//>`;
+}
 
 /** @param {{ buckets: BucketSummary[], me: import("../main.js").Me }} props */
 function Buckets({ buckets, me }) {

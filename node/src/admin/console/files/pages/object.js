@@ -19,47 +19,60 @@ const ENDS = [
   { title: "7 days", seconds: 7 * 24 * 3600 },
 ];
 
-const nameOf = (/** @type {string} */ key) => key.slice(key.lastIndexOf("/", key.length - 2) + 1) || key;
+export const nameOf = (/** @type {string} */ key) => key.slice(key.lastIndexOf("/", key.length - 2) + 1) || key;
 
-/** Has the browser save an object as a file. @param {string} bucket @param {string} key */
-export function save(bucket, key) {
+/** The query that addresses a version, or else the current one. @param {string} [version] @returns {import("../sign.js").Texts} */
+const versionQuery = (version) => (version ? { versionId: version } : {});
+
+/** Has the browser save an object as a file. @param {string} bucket @param {string} key @param {string} [version] */
+export function save(bucket, key, version) {
   const anchor = document.createElement("a");
-  const name = encode(nameOf(key).replace(/\/$/, ""));
-  anchor.href = local(bucket, key, { "response-content-disposition": `attachment; filename*=UTF-8''${name}` });
+  const disposition = `attachment; filename*=UTF-8''${encode(nameOf(key).replace(/\/$/, ""))}`;
+  anchor.href = local(bucket, key, { ...versionQuery(version), "response-content-disposition": disposition });
   anchor.download = "";
   anchor.click();
 }
 
-/** @param {{ bucket: string, item: Item, mine: import("../main.js").MyBucket, open: (dialog: any) => void, onClose: () => void }} props */
-export function ObjectDialog({ bucket, item, mine, open, onClose }) {
+/** @param {{ bucket: string, item: Item, mine: import("../main.js").MyBucket, isVersioned: boolean, open: (dialog: any) => void,
+ *   onClose: () => void }} props
+ */
+export const ObjectDialog = ({ bucket, item, mine, isVersioned, open, onClose }) =>
+  html`<${Dialog} title=${html`<${Name} text=${nameOf(item.key)} />`} isWide=${true} onClose=${onClose}>
+    <${Details} bucket=${bucket} item=${item} />
+    <footer>
+      ${mine.writes && html`<button type="button" class="danger" onClick=${() => open({ delete: { keys: [item.key] } })}>Delete</button>`}
+      <span class="push"></span>
+      ${isVersioned && html`<button type="button" onClick=${() => open({ history: item.key })}>Versions</button>`}
+      <button type="button" onClick=${() => open({ link: item })}>Link</button>
+      <button type="button" class="primary" onClick=${() => save(bucket, item.key)}>Download</button>
+    </footer>
+  <//>`;
+
+/** The preview and the metadata of an object or a version. @param {{ bucket: string, item: Item }} props */
+export function Details({ bucket, item }) {
   const { value: headers, error } = useLoad(
-    async () => (await call("HEAD", pathOf(bucket, item.key))).headers,
+    async () => (await call("HEAD", pathOf(bucket, item.key), { query: versionQuery(item.version) })).headers,
     [bucket, item],
   );
   const type = headers?.get("content-type") ?? "";
   const own = [...(headers ?? [])].filter(([name]) => name.startsWith("x-amz-meta-"));
-  return html`<${Dialog} title=${html`<${Name} text=${nameOf(item.key)} />`} isWide=${true} onClose=${onClose}>
+  return html`
     <${Problem} error=${error} />
     ${headers && html`<${Preview} bucket=${bucket} item=${item} type=${type} />`}
     <dl class="facts">
       <dt>Key</dt><dd><${Name} text=${item.key} /></dd>
       <dt>Size</dt><dd>${bytes(item.size)}</dd>
       <dt>Last modified</dt><dd>${date(item.modified)}</dd>
+      ${item.version && html`<dt>Version ID</dt><dd>${item.version}</dd>`}
       ${type && html`<dt>Content type</dt><dd>${type}</dd>`}
       ${own.map(([name, value]) => html`<dt><${Name} text=${name.slice("x-amz-meta-".length)} /></dt><dd><${Name} text=${value} /></dd>`)}
     </dl>
-    <footer>
-      ${mine.writes && html`<button type="button" class="danger" onClick=${() => open({ delete: { keys: [item.key] } })}>Delete</button>`}
-      <span class="push"></span>
-      <button type="button" onClick=${() => open({ link: item })}>Link</button>
-      <button type="button" class="primary" onClick=${() => save(bucket, item.key)}>Download</button>
-    </footer>
-  <//>`;
+  `;
 }
 
 /** @param {{ bucket: string, item: Item, type: string }} props */
 function Preview({ bucket, item, type }) {
-  const address = useMemo(() => local(bucket, item.key), [bucket, item]);
+  const address = useMemo(() => local(bucket, item.key, versionQuery(item.version)), [bucket, item]);
   if (!item.size) return null;
   if (type.startsWith("image/") || PICTURES.test(item.key))
     return html`<img class="preview" src=${address} alt=${nameOf(item.key)} />`;

@@ -1,13 +1,17 @@
 // The objects of a bucket, by folder and page by page.
 
-import { list, listAll, removeObjects } from "../s3.js";
+import { list } from "../s3.js";
 import { admin } from "../session.js";
 import { bytes, date, some } from "../text.js";
-import { Dialog, FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { Checkbox, FormDialog, html, Name, Pager, Problem, useAction, useDialog, useLoad } from "../ui.js";
 import { add } from "../uploads.js";
 import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
+import { listWithDeleted, undelete, visibleVersioning } from "../versions.js";
+import { DeleteDialog } from "./delete.js";
 import { dropped, picked } from "./files.js";
+import { HistoryDialog } from "./history.js";
 import { LinkDialog, ObjectDialog, save } from "./object.js";
+import { RestoreFolderDialog } from "./restore.js";
 import { useUploads } from "./uploads.js";
 
 /** @typedef {import("../s3.js").Item} Item */
@@ -20,8 +24,19 @@ const place = (bucket, prefix) => `#/buckets/${bucket}${prefix && `?prefix=${enc
 /** @param {import("./bucket.js").BucketProps} props */
 export function Objects(props) {
   const { me, bucket, mine, query, refreshMe } = props;
-  if (mine.reads || mine.writes)
-    return html`<${Folder} key=${query.get("prefix")} ...${props} prefix=${query.get("prefix") ?? ""} />`;
+  const { value, error } = useLoad(async () => (mine.reads ? visibleVersioning(bucket) : null), [bucket, mine.reads]);
+  const [showsDeleted, setShowsDeleted] = useState(false);
+  if (mine.reads || mine.writes) {
+    return html`<${Problem} error=${error} />
+      <${Folder}
+        key=${query.get("prefix")}
+        ...${props}
+        prefix=${query.get("prefix") ?? ""}
+        versioning=${value?.status ? value : null}
+        showsDeleted=${showsDeleted}
+        setShowsDeleted=${setShowsDeleted}
+      />`;
+  }
   const allow = async () => {
     await admin("POST", `/v1/buckets/${bucket}/rights`, { key: me.id, change: "allow-write" });
     await refreshMe();
@@ -37,21 +52,23 @@ function NotMine({ allow }) {
     ${allow && html`<button type="button" disabled=${isBusy} onClick=${() => act(allow)}>Grant my key read and write access</button>`}`;
 }
 
-/** @param {import("./bucket.js").BucketProps & { prefix: string }} props */
-function Folder({ me, bucket, mine, prefix }) {
+/** `versioning` is null unless the bucket can have versions.
+ * @param {import("./bucket.js").BucketProps & { prefix: string, versioning: import("../versions.js").Versioning | null,
+ *   showsDeleted: boolean, setShowsDeleted: (shows: boolean) => void }} props
+ */
+function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, setShowsDeleted }) {
   const [begin, setBegin] = useState("");
   const [pages, setPages] = useState(/** @type {(string | null)[]} */ ([null]));
   const [chosen, setChosen] = useState(/** @type {Set<string>} */ (new Set()));
   const { dialog, open, close } = useDialog();
   const token = pages.at(-1) ?? null;
-  const {
-    value: page,
-    error,
-    reload,
-  } = useLoad(
-    () => (mine.reads ? list(bucket, prefix + begin, token) : Promise.resolve({ folders: [], items: [], next: null })),
-    [bucket, prefix, begin, token],
-  );
+  const undeletion = useAction();
+  /** @returns {Promise<import("../s3.js").Page>} */
+  const load = async () => {
+    if (!mine.reads) return { folders: [], items: [], next: null };
+    return (showsDeleted ? listWithDeleted : list)(bucket, prefix + begin, token);
+  };
+  const { value: page, error, reload } = useLoad(load, [bucket, prefix, begin, token, showsDeleted]);
   const changed = async () => {
     setChosen(new Set());
     await reload();
@@ -76,9 +93,15 @@ function Folder({ me, bucket, mine, prefix }) {
     turn([null]);
     setBegin(target.value);
   };
+  const showDeleted = (/** @type {boolean} */ shows) => {
+    turn([null]);
+    setShowsDeleted(shows);
+  };
   // The object that stands for the folder itself has nothing to show, unless somebody put something into it.
   const items = page?.items.filter(({ key, size }) => key !== prefix || size) ?? [];
   const names = [...(page?.folders ?? []), ...items.map(({ key }) => key)];
+  const deletedKeys = items.filter(({ isDeleted }) => isDeleted).map(({ key }) => key);
+  const alreadyDeleted = [...(page?.deletedFolders ?? []), ...deletedKeys];
   const choose = (/** @type {string} */ name) => {
     const next = new Set(chosen);
     if (!next.delete(name)) next.add(name);
@@ -86,10 +109,16 @@ function Folder({ me, bucket, mine, prefix }) {
   };
   const remove = () => {
     const folders = page?.folders.filter((name) => chosen.has(name)) ?? [];
-    open({ delete: { folders, keys: [...chosen].filter((name) => !folders.includes(name)) } });
+    open({ delete: { folders, alreadyDeleted, keys: [...chosen].filter((name) => !folders.includes(name)) } });
   };
   const areAllChosen = names.length > 0 && names.every((name) => chosen.has(name));
   const relative = (/** @type {string} */ key) => key.slice(prefix.length) || key;
+  const cells = (/** @type {Item} */ item) => {
+    const shared = { item, name: relative(item.key), open };
+    if (!item.isDeleted) return html`<${ItemCells} ...${shared} bucket=${bucket} isVersioned=${Boolean(versioning)} />`;
+    const onUndelete = () => undeletion.act(() => undelete(bucket, item.key).then(changed));
+    return html`<${DeletedCells} ...${shared} isBusy=${undeletion.isBusy} onUndelete=${mine.writes && onUndelete} />`;
+  };
 
   return html`<${DropZone} onFiles=${mine.writes && upload}>
     <div class="bar">
@@ -115,7 +144,15 @@ function Folder({ me, bucket, mine, prefix }) {
           <${Pick} label="Upload files" isPrimary=${true} onFiles=${upload} />`
       }
     </div>
-    <${Problem} error=${error} />
+    ${
+      versioning &&
+      html`<div class="bar">
+        <${Checkbox} label="Show deleted objects" role="switch" checked=${showsDeleted} onChange=${showDeleted} />
+        <span class="push"></span>
+        ${manages && html`<button type="button" onClick=${() => open({ restore: true })}>Restore folder…</button>`}
+      </div>`
+    }
+    <${Problem} error=${undeletion.error ?? error} />
     ${
       names.length > 0 &&
       html`<div class="scroll"><table class="objects">
@@ -150,9 +187,10 @@ function Folder({ me, bucket, mine, prefix }) {
               }
               ${
                 item
-                  ? html`<${ItemCells} item=${item} name=${relative(name)} bucket=${bucket} open=${open} />`
+                  ? cells(item)
                   : html`<th scope="row">
                         <a class="folder" href=${place(bucket, name)}><${Name} text=${relative(name)} /></a>
+                        ${alreadyDeleted.includes(name) && html`<${DeletedTag} />`}
                       </th>
                       <td></td><td></td><td></td>`
               }
@@ -162,31 +200,43 @@ function Folder({ me, bucket, mine, prefix }) {
       </table></div>`
     }
     ${page && !names.length && html`<${Nothing} begin=${begin} mine=${mine} />`}
-    ${
-      (pages.length > 1 || page?.next) &&
-      html`<nav class="pages" aria-label="Pages of this folder">
-        <button type="button" disabled=${pages.length === 1} onClick=${() => turn(pages.slice(0, -1))}>Previous</button>
-        <span>Page ${pages.length}</span>
-        <button type="button" disabled=${!page?.next} onClick=${() => turn([...pages, page?.next ?? null])}>Next</button>
-      </nav>`
-    }
-    ${dialog?.show && html`<${ObjectDialog} bucket=${bucket} item=${dialog.show} open=${open} mine=${mine} onClose=${close} />`}
+    <${Pager} label="Pages of this folder" pages=${pages} next=${page?.next} onTurn=${turn} />
+    ${dialog?.show && html`<${ObjectDialog} bucket=${bucket} item=${dialog.show} isVersioned=${Boolean(versioning)} open=${open} mine=${mine} onClose=${close} />`}
+    ${dialog?.history && html`<${HistoryDialog} bucket=${bucket} objectKey=${dialog.history} versioning=${versioning} canWrite=${mine.writes} onChanged=${changed} onClose=${close} />`}
+    ${dialog?.restore && html`<${RestoreFolderDialog} bucket=${bucket} prefix=${prefix} onChanged=${changed} onClose=${close} />`}
     ${dialog?.link && html`<${LinkDialog} me=${me} bucket=${bucket} item=${dialog.link} onClose=${close} />`}
     ${dialog?.delete && html`<${DeleteDialog} bucket=${bucket} ...${dialog.delete} onDone=${changed} onClose=${close} />`}
     ${dialog?.folder && html`<${FolderDialog} bucket=${bucket} prefix=${prefix} onClose=${close} />`}
   <//>`;
 }
 
-/** @param {{ item: Item, name: string, bucket: string, open: (dialog: any) => void }} props */
-const ItemCells = ({ item, name, bucket, open }) => html`
+/** @param {{ item: Item, name: string, bucket: string, isVersioned: boolean, open: (dialog: any) => void }} props */
+const ItemCells = ({ item, name, bucket, isVersioned, open }) => html`
   <th scope="row">
     <button type="button" class="link" onClick=${() => open({ show: item })}><${Name} text=${name} /></button>
   </th>
   <td class="number">${bytes(item.size)}</td>
   <td>${date(item.modified)}</td>
   <td class="actions">
+    ${isVersioned && html`<button type="button" class="quiet" aria-label=${`Versions of ${name}`} onClick=${() => open({ history: item.key })}>Versions</button>`}
     <button type="button" class="quiet" aria-label=${`Link to ${name}`} onClick=${() => open({ link: item })}>Link</button>
     <button type="button" class="quiet" aria-label=${`Download ${name}`} onClick=${() => save(bucket, item.key)}>Download</button>
+  </td>
+`;
+
+const DeletedTag = () => html`${" "}<span class="tag bad">deleted</span>`;
+
+/** @param {{ item: Item, name: string, isBusy: boolean, onUndelete: false | (() => void), open: (dialog: any) => void }} props */
+const DeletedCells = ({ item, name, isBusy, onUndelete, open }) => html`
+  <th scope="row">
+    <button type="button" class="link" onClick=${() => open({ history: item.key })}><${Name} text=${name} /></button>
+    <${DeletedTag} />
+  </th>
+  <td></td>
+  <td>${date(item.modified)}</td>
+  <td class="actions">
+    <button type="button" class="quiet" aria-label=${`Versions of ${name}`} onClick=${() => open({ history: item.key })}>Versions</button>
+    ${onUndelete && html`<button type="button" class="quiet" aria-label=${`Undelete ${name}`} disabled=${isBusy} onClick=${onUndelete}>Undelete</button>`}
   </td>
 `;
 
@@ -257,49 +307,3 @@ const FolderDialog = ({ bucket, prefix, onClose }) => {
     <label>Name <input name="name" required autofocus spellcheck="false" /></label>
   <//>`;
 };
-
-/** Deletes objects, and all that is in folders. An object whose name ends in a slash is no folder.
- * @param {{ bucket: string, keys: string[], folders?: string[], onDone: () => Promise<void>, onClose: () => void }} props
- */
-function DeleteDialog({ bucket, keys, folders = [], onDone, onClose }) {
-  const [deleted, setDeleted] = useState(0);
-  const stop = useRef(false);
-  const { isBusy, error, act } = useAction();
-  const names = [...folders, ...keys];
-  const take = async (/** @type {string[]} */ batch) => {
-    if (!batch.length) return;
-    const failed = await removeObjects(bucket, batch);
-    setDeleted((before) => before + batch.length - failed.length);
-    if (failed[0]) throw new Error(`${failed[0].key}: ${failed[0].message}`);
-  };
-  const work = async () => {
-    try {
-      await take(keys);
-      for (const folder of folders) {
-        for (let more = true; more && !stop.current; ) {
-          const page = await listAll(bucket, folder, null);
-          await take(page.items.map(({ key }) => key));
-          more = page.next !== null;
-        }
-      }
-      onClose();
-    } finally {
-      await onDone();
-    }
-  };
-  const cancel = () => {
-    stop.current = true;
-    if (!isBusy) onClose();
-  };
-  return html`<${Dialog} title=${`Delete ${some(names.length, "item")}?`} onClose=${cancel}>
-    <ul class="names">${names.slice(0, 10).map((name) => html`<li><${Name} text=${name} /></li>`)}</ul>
-    ${names.length > 10 && html`<p>and ${some(names.length - 10, "other")}</p>`}
-    ${folders.length > 0 && html`<p>All objects in the selected folders are deleted.</p>`}
-    <p role="status">${isBusy && `${some(deleted, "object")} deleted…`}</p>
-    <${Problem} error=${error} />
-    <footer>
-      <button type="button" autofocus onClick=${cancel}>${isBusy ? "Stop" : "Cancel"}</button>
-      <button type="button" class="danger" disabled=${isBusy} onClick=${() => act(work)}>Delete</button>
-    </footer>
-  <//>`;
-}

@@ -1,12 +1,8 @@
-// What a bucket's owner lays down once: when objects go by themselves, how they are encrypted, and a policy for who may do what.
+// The default encryption and the policy of a bucket.
 
 import { call, inXml, parse, read } from "../s3.js";
 import { Refused } from "../session.js";
-import { some } from "../text.js";
 import { html, Problem, SaveButton, useAction, useLoad } from "../ui.js";
-
-/** The rule that is shown here. Others, which S3 clients made, stay as they are. */
-const RULE = "console-expiration";
 
 /** A document that a bucket may have or not. @param {string} bucket @param {string} name */
 async function load(bucket, name) {
@@ -20,41 +16,6 @@ async function load(bucket, name) {
 
 /** Replaces such a document; an empty text takes it away. @param {string} bucket @param {string} name @param {string} body */
 const save = (bucket, name, body) => call(body ? "PUT" : "DELETE", `/${bucket}`, { query: { [name]: "" }, body });
-
-/** @param {{ bucket: string }} props */
-export function Expiration({ bucket }) {
-  const { value, error, reload } = useLoad(async () => {
-    const rules = [...parse(await load(bucket, "lifecycle")).querySelectorAll("Rule")];
-    const own = rules.find((rule) => read(rule, "ID") === RULE);
-    const others = rules.filter((rule) => rule !== own).map((rule) => new XMLSerializer().serializeToString(rule));
-    return { days: read(own, "Days"), prefix: read(own, "Prefix"), others };
-  }, [bucket]);
-  const { isBusy, isDone, error: failed, act } = useAction();
-  if (!value) return html`<${Problem} error=${error} />`;
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const [days, prefix] = [Number(form.get("days")), inXml(String(form.get("prefix")))];
-    const own = `<Rule><ID>${RULE}</ID><Filter><Prefix>${prefix}</Prefix></Filter><Status>Enabled</Status>
-      <Expiration><Days>${days}</Days></Expiration></Rule>`;
-    const rules = [...value.others, ...(days ? [own] : [])].join("");
-    const body = rules && `<LifecycleConfiguration>${rules}</LifecycleConfiguration>`;
-    void act(() => save(bucket, "lifecycle", body).then(reload));
-  };
-  return html`<section class="card">
-    <h2>Object expiration</h2>
-    <form onSubmit=${submit}>
-      <label>
-        Days until objects are deleted
-        <input name="days" type="number" min="1" placeholder="never" defaultValue=${value.days} />
-      </label>
-      <label>Key prefix <input name="prefix" placeholder="all objects" defaultValue=${value.prefix} /></label>
-      ${value.others.length > 0 && html`<p class="hint">Saving keeps ${some(value.others.length, "other lifecycle rule")} unchanged.</p>`}
-      <${Problem} error=${failed ?? error} />
-      <${SaveButton} isBusy=${isBusy} isDone=${isDone} />
-    </form>
-  </section>`;
-}
 
 /** @param {{ bucket: string }} props */
 export function Encryption({ bucket }) {

@@ -5,25 +5,49 @@ import { admin, Refused } from "../session.js";
 import { bytes, count, parseBytes } from "../text.js";
 import { FormDialog, html, Meter, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
+import { loadVersioning } from "../versions.js";
 import { loadBucket } from "./buckets.js";
-import { Encryption, Expiration, Policy } from "./rules.js";
+import { Expiration, VersionExpiration } from "./lifecycle.js";
+import { Encryption, Policy } from "./rules.js";
+import { ObjectLock, Versioning } from "./versioning.js";
 
 /** @param {import("./bucket.js").BucketProps} props */
 export function Settings({ me, bucket, mine, refreshMe }) {
   const [isDeleting, setDeleting] = useState(false);
   // The policy determines what a website publishes.
   const [policyVersion, setPolicyVersion] = useState(0);
+  const {
+    value: versioning,
+    error,
+    reload,
+  } = useLoad(async () => (mine.owns ? loadVersioning(bucket) : null), [bucket, mine.owns]);
+  const isVersioned = Boolean(versioning?.status);
   const remove = async () => {
     await (mine.owns ? call("DELETE", `/${bucket}`) : admin("DELETE", `/v1/buckets/${bucket}`));
     location.hash = "/buckets";
     await refreshMe();
   };
   return html`<div class="cards">
-    ${me.operator && html`<${Quota} bucket=${bucket} />`}
-    ${mine.owns && html`<${Website} bucket=${bucket} policyVersion=${policyVersion} /><${Expiration} bucket=${bucket} /><${Encryption} bucket=${bucket} />`}
+    ${me.operator && html`<${Quota} bucket=${bucket} isVersioned=${isVersioned} />`}
+    <${Problem} error=${error} />
+    ${
+      versioning &&
+      html`<${Versioning} bucket=${bucket} versioning=${versioning} reload=${reload} />
+        <${ObjectLock} bucket=${bucket} versioning=${versioning} reload=${reload} />`
+    }
+    ${mine.owns && html`<${Expiration} bucket=${bucket} isVersioned=${isVersioned} />`}
+    ${isVersioned && html`<${VersionExpiration} bucket=${bucket} />`}
+    ${mine.owns && html`<${Website} bucket=${bucket} policyVersion=${policyVersion} /><${Encryption} bucket=${bucket} />`}
     <section class="card">
       <h2>Delete bucket</h2>
       <p class="hint">The bucket must be empty. Incomplete multipart uploads are aborted.</p>
+      ${
+        isVersioned &&
+        html`<p class="hint">
+          Noncurrent versions and delete markers also count. To remove them, turn on “Show deleted objects”, select
+          everything, and delete all versions permanently.
+        </p>`
+      }
       <button type="button" class="danger" onClick=${() => setDeleting(true)}>Delete…</button>
     </section>
     ${mine.owns && html`<${Policy} bucket=${bucket} onSaved=${() => setPolicyVersion(policyVersion + 1)} />`}
@@ -42,8 +66,8 @@ export function Settings({ me, bucket, mine, refreshMe }) {
   </div>`;
 }
 
-/** @param {{ bucket: string }} props */
-function Quota({ bucket }) {
+/** @param {{ bucket: string, isVersioned: boolean }} props */
+function Quota({ bucket, isVersioned }) {
   const { value, error, reload } = useLoad(() => loadBucket(bucket), [bucket]);
   const { isBusy, isDone, error: failed, act } = useAction();
   if (!value?.quota) return html`<${Problem} error=${error} />`;
@@ -63,7 +87,7 @@ function Quota({ bucket }) {
   };
   return html`<section class="card">
     <h2>Usage and quota</h2>
-    ${usage && html`<p class="figure">${bytes(usage.bytes)}</p><p class="hint">${count(usage.objects)} objects</p>`}
+    ${usage && html`<p class="figure">${bytes(usage.bytes)}</p><p class="hint">${count(usage.objects)} objects${isVersioned && ", including noncurrent versions"}</p>`}
     ${usage && quota.bytes && html`<${Meter} label="Quota usage" used=${usage.bytes} of=${quota.bytes} />`}
     <form onSubmit=${save}>
       <label>Maximum size <input name="bytes" placeholder="no limit" defaultValue=${limit} /></label>

@@ -1,0 +1,159 @@
+// The versions of one object, and the actions on a single version.
+
+import { restoreVersion } from "../copy.js";
+import { removeObjects } from "../s3.js";
+import { bytes, exactDate } from "../text.js";
+import { Dialog, FormDialog, html, Name, Pager, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { useEffect, useMemo, useState } from "../vendor/hooks.mjs";
+import { listHistory, undelete } from "../versions.js";
+import { Bypass, LockDialog, LockFacts, loadLock } from "./lock.js";
+import { Details, nameOf, save } from "./object.js";
+
+/**
+ * @typedef {import("../versions.js").Version} Version
+ * @typedef {import("../versions.js").Versioning} Versioning
+ * @typedef {{ bucket: string, version: Version, versioning: Versioning, onDone: () => Promise<void>, onClose: () => void }} ActionProps
+ */
+
+const PAGE_VERSIONS = 20;
+
+/** The dialog of an action replaces the list, which returns at the same page.
+ * @param {{ bucket: string, objectKey: string, versioning: Versioning, canWrite: boolean, onChanged: () => Promise<void>,
+ *   onClose: () => void }} props
+ */
+export function HistoryDialog({ bucket, objectKey: key, versioning, canWrite, onChanged, onClose }) {
+  const [pages, setPages] = useState(/** @type {(string | null)[]} */ ([null]));
+  const after = pages.at(-1) ?? null;
+  const {
+    value: page,
+    error,
+    reload,
+  } = useLoad(() => listHistory(bucket, key, after, PAGE_VERSIONS), [bucket, key, after]);
+  const { dialog, open, close } = useDialog();
+  const undeletion = useAction();
+  useEffect(() => {
+    // The last version of this page was deleted.
+    if (page?.versions.length === 0 && after) setPages(pages.slice(0, -1));
+  }, [page]);
+  const changed = async () => {
+    await Promise.all([reload(), onChanged()]);
+  };
+  const restored = async () => {
+    await changed();
+    setPages([null]);
+  };
+  const shared = { bucket, versioning, canWrite, onClose: close };
+  if (dialog.show) return html`<${VersionDialog} ...${shared} version=${dialog.show} />`;
+  if (dialog.lock) return html`<${LockDialog} ...${shared} version=${dialog.lock} />`;
+  if (dialog.restore) return html`<${RestoreDialog} ...${shared} version=${dialog.restore} onDone=${restored} />`;
+  if (dialog.delete) return html`<${DeleteVersionDialog} ...${shared} version=${dialog.delete} onDone=${changed} />`;
+
+  const actions = (/** @type {Version} */ version) => {
+    const { isCurrent, isDeleted } = version;
+    const button = (/** @type {string} */ label, /** @type {() => unknown} */ run) =>
+      html`<button type="button" class="quiet" disabled=${undeletion.isBusy} onClick=${run}>${label}</button>`;
+    return [
+      canWrite &&
+        isDeleted &&
+        isCurrent &&
+        button("Undelete", () => undeletion.act(() => undelete(bucket, key).then(changed))),
+      canWrite && !isDeleted && !isCurrent && button("Restore…", () => open({ restore: version })),
+      !isDeleted && button("Download", () => save(bucket, key, version.version)),
+      !isDeleted && versioning.hasLock && button("Lock…", () => open({ lock: version })),
+      canWrite && button("Delete…", () => open({ delete: version })),
+    ];
+  };
+  return html`<${Dialog} title=${html`Versions of <${Name} text=${nameOf(key)} />`} isWide=${true} onClose=${onClose}>
+    <${Problem} error=${undeletion.error ?? error} />
+    ${page?.versions.length === 0 && html`<p class="empty">This object has no versions.</p>`}
+    ${
+      page?.versions[0] &&
+      html`<div class="scroll history"><table>
+        <thead>
+          <tr><th>Time</th><th class="number">Size</th><th><span class="unseen">Actions</span></th></tr>
+        </thead>
+        <tbody>
+          ${page.versions.map(
+            (version) => html`<tr key=${version.version}>
+              <th scope="row">
+                ${
+                  version.isDeleted
+                    ? html`${exactDate(version.modified)} <span class="tag bad">delete marker</span>`
+                    : html`<button type="button" class="link" onClick=${() => open({ show: version })}>${exactDate(version.modified)}</button>`
+                }
+                ${version.isCurrent && html`${" "}<span class="tag">current</span>`}
+              </th>
+              <td class="number">${!version.isDeleted && bytes(version.size)}</td>
+              <td class="actions">${actions(version)}</td>
+            </tr>`,
+          )}
+        </tbody>
+      </table></div>`
+    }
+    <${Pager} label="Pages of versions" pages=${pages} next=${page?.next} onTurn=${setPages} />
+    <footer><button type="button" onClick=${onClose}>Close</button></footer>
+  <//>`;
+}
+
+/** @param {{ bucket: string, version: Version, onClose: () => void }} props */
+const VersionDialog = ({ bucket, version, onClose }) =>
+  html`<${Dialog} title=${html`Version of <${Name} text=${nameOf(version.key)} />`} isWide=${true} onClose=${onClose}>
+    <${Details} bucket=${bucket} item=${version} />
+    <footer>
+      <button type="button" onClick=${onClose}>Back</button>
+      <button type="button" class="primary" onClick=${() => save(bucket, version.key, version.version)}>Download</button>
+    </footer>
+  <//>`;
+
+/** @param {{ version: Version, children?: any }} props */
+const Facts = ({ version, children }) => html`<dl class="facts">
+  <dt>Key</dt><dd><${Name} text=${version.key} /></dd>
+  <dt>Time</dt><dd>${exactDate(version.modified)}</dd>
+  ${!version.isDeleted && html`<dt>Size</dt><dd>${bytes(version.size)}</dd>`}
+  ${children}
+</dl>`;
+
+/** @param {ActionProps} props */
+function RestoreDialog({ bucket, version, versioning, onDone, onClose }) {
+  const [copied, setCopied] = useState(0);
+  const stop = useMemo(() => new AbortController(), []);
+  useEffect(() => () => stop.abort(), []);
+  const restore = () => restoreVersion(bucket, version, setCopied, stop.signal).then(onDone);
+  return html`<${FormDialog} title="Restore this version?" button="Restore" save=${restore} onClose=${onClose}>
+    <${Facts} version=${version} />
+    ${
+      versioning.status === "Enabled"
+        ? html`<p>A copy of this version becomes the current version. All existing versions are kept.</p>`
+        : html`<p class="notice warning">
+            Versioning is suspended, so the copy of this version <strong>permanently replaces</strong> any version that was
+            written while versioning was not enabled. To keep that version, enable versioning first.
+          </p>`
+    }
+    ${copied > 0 && html`<progress aria-label="Bytes copied" max=${version.size} value=${copied}></progress>`}
+  <//>`;
+}
+
+/** @param {ActionProps} props */
+function DeleteVersionDialog({ bucket, version, versioning, onDone, onClose }) {
+  const isLockable = versioning.hasLock && !version.isDeleted;
+  const { value: lock, error } = useLoad(
+    async () => (isLockable ? loadLock(bucket, version) : null),
+    [bucket, version],
+  );
+  const [bypasses, setBypasses] = useState(false);
+  const remove = async () => {
+    const [failed] = await removeObjects(bucket, [version], bypasses);
+    if (failed) throw new Error(failed.message);
+    await onDone();
+  };
+  const kind = version.isDeleted ? "delete marker" : "version";
+  return html`<${FormDialog} title="Permanently delete this ${kind}?" button="Delete permanently" isDanger=${true} save=${remove} onClose=${onClose}>
+    <${Facts} version=${version}>${lock && html`<${LockFacts} lock=${lock} />`}<//>
+    <p class="notice warning">
+      This ${kind} is deleted <strong>permanently</strong>. This cannot be undone.
+      ${version.isCurrent && " The previous version, if there is one, becomes current."}
+    </p>
+    <${Problem} error=${error} />
+    ${lock?.retention?.mode === "GOVERNANCE" && html`<${Bypass} checked=${bypasses} onChange=${setBypasses} />`}
+  <//>`;
+}

@@ -1,0 +1,186 @@
+// Restores a folder to a point in time: first a preview, then the changes.
+
+import { admin, now } from "../session.js";
+import { bytes, count, exactDate, localInput, sentence, some } from "../text.js";
+import { Checkbox, Dialog, html, Name, Problem, useAction } from "../ui.js";
+import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
+
+/**
+ * @typedef {{ objects: number, bytes: number, sample: string[] }} Group
+ * @typedef {{ key: string, message: string }} Failure
+ * @typedef {{ groups: Record<string, Group>, failed: number, failures: Failure[], cursor: string | null, isComplete: boolean }} Report
+ *   The sum of the pages so far. `failures` has only the first few.
+ */
+
+const HOUR_MS = 3600 * 1000;
+const EXAMPLES_MAX = 3;
+const FAILURES_MAX = 10;
+const GROUPS = [
+  { name: "roll_back", title: "Rolled back to an earlier version", isChange: true },
+  { name: "undelete", title: "Undeleted", isChange: true },
+  { name: "hide", title: "Deleted, because they did not exist then", isChange: true },
+  { name: "keep", title: "Kept, although they did not exist then", isChange: false },
+  { name: "unchanged", title: "Unchanged", isChange: false },
+];
+
+/** @type {Report} */
+const EMPTY = { groups: {}, failed: 0, failures: [], cursor: null, isComplete: false };
+
+/** Adds a response of the admin API to a report. @param {Report} report @param {any} page @returns {Report} */
+function add(report, page) {
+  const sum = (/** @type {Group} */ next, /** @type {Group} */ before = { objects: 0, bytes: 0, sample: [] }) => ({
+    objects: before.objects + next.objects,
+    bytes: before.bytes + next.bytes,
+    sample: [...before.sample, ...next.sample].slice(0, EXAMPLES_MAX),
+  });
+  return {
+    groups: Object.fromEntries(GROUPS.map(({ name }) => [name, sum(page[name], report.groups[name])])),
+    failed: report.failed + page.failures.length,
+    failures: [...report.failures, ...page.failures].slice(0, FAILURES_MAX),
+    cursor: page.cursor,
+    isComplete: !page.cursor,
+  };
+}
+
+/** @param {Report} report @param {typeof GROUPS} groups */
+const objectsIn = (report, groups) => groups.reduce((sum, { name }) => sum + (report.groups[name]?.objects ?? 0), 0);
+const changesOf = (/** @type {Report} */ report) =>
+  objectsIn(
+    report,
+    GROUPS.filter(({ isChange }) => isChange),
+  );
+const checkedOf = (/** @type {Report} */ report) => objectsIn(report, GROUPS) + report.failed;
+
+/** @param {{ bucket: string, prefix: string, onChanged: () => Promise<void>, onClose: () => void }} props */
+export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
+  const [time, setTime] = useState(() => localInput(now() - HOUR_MS));
+  const [keepsNewer, setKeepsNewer] = useState(false);
+  const [preview, setPreview] = useState(/** @type {Report | null} */ (null));
+  const [result, setResult] = useState(/** @type {Report | null} */ (null));
+  const { isBusy, error, act } = useAction();
+  const stop = useRef(false);
+  useEffect(
+    () => () => {
+      stop.current = true;
+    },
+    [],
+  );
+  // The history shows whole seconds, so the chosen second includes all versions that were written during it.
+  const toMs = new Date(time).getTime() + 999;
+
+  const run = async (/** @type {boolean} */ isDryRun, /** @type {Report} */ report) => {
+    const show = isDryRun ? setPreview : setResult;
+    const request = { prefix, to_ms: toMs, dry_run: isDryRun, keep_newer: keepsNewer };
+    stop.current = false;
+    show(report);
+    while (!report.isComplete && !stop.current) {
+      report = add(report, await admin("POST", `/v1/buckets/${bucket}/restore`, { ...request, cursor: report.cursor }));
+      show(report);
+    }
+  };
+  const submit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    if (!result) void act(() => run(true, EMPTY));
+  };
+  const restore = () => act(() => run(false, result ?? EMPTY).finally(onChanged));
+  const cancel = () => {
+    stop.current = true;
+    if (!isBusy) onClose();
+  };
+  /** A preview is valid only for the choices that it was made with. @template T @param {(value: T) => void} set */
+  const choose = (set) => (/** @type {T} */ value) => {
+    set(value);
+    setPreview(null);
+  };
+  const isFixed = isBusy || result !== null;
+  const changes = preview?.isComplete ? changesOf(preview) : 0;
+  const shown = result ?? preview;
+  return html`<${Dialog} title="Restore folder to a point in time" isWide=${true} onClose=${onClose}>
+    <form onSubmit=${submit}>
+      <p>
+        Restores ${prefix ? html`<strong><${Name} text=${prefix} /></strong> and its subfolders` : html`<strong>the whole bucket</strong>`}.
+        A restore only adds versions and delete markers, so another restore can undo it.
+      </p>
+      <label>
+        Point in time (local time)
+        <input
+          type="datetime-local"
+          step="1"
+          required
+          autofocus
+          min="1970-01-02T00:00"
+          disabled=${isFixed}
+          value=${time}
+          onInput=${(/** @type {any} */ { target }) => choose(setTime)(target.value)}
+        />
+      </label>
+      <${Checkbox} label="Keep objects that did not exist at that time" checked=${keepsNewer} disabled=${isFixed} onChange=${choose(setKeepsNewer)} />
+      <p role="status"><strong>${status(preview, result, isBusy, toMs)}</strong></p>
+      ${preview && result && !result.isComplete && html`<progress aria-label="Objects checked" max=${checkedOf(preview)} value=${checkedOf(result)}></progress>`}
+      ${shown && html`<${Summary} report=${shown} />`}
+      <${Problem} error=${error} />
+      <footer>
+        <button type="button" onClick=${cancel}>${isBusy ? "Stop" : result ? "Close" : "Cancel"}</button>
+        ${!result && html`<button class=${changes ? "" : "primary"} disabled=${isBusy}>Preview</button>`}
+        ${
+          changes > 0 &&
+          !result?.isComplete &&
+          html`<button type="button" class="primary" disabled=${isBusy} onClick=${restore}>
+            ${result ? "Resume" : `Apply ${some(changes, "change")}`}
+          </button>`
+        }
+      </footer>
+    </form>
+  <//>`;
+}
+
+/** @param {Report | null} preview @param {Report | null} result @param {boolean} isBusy @param {number} toMs */
+function status(preview, result, isBusy, toMs) {
+  if (result) {
+    const changed = `${some(changesOf(result), "object")} changed`;
+    if (!result.isComplete) return isBusy ? `Restoring: ${changed}…` : `The restore is incomplete: ${changed}.`;
+    return result.failed ? `Finished with errors: ${changed}.` : `Restored to ${exactDate(toMs)}: ${changed}.`;
+  }
+  if (!preview) return "";
+  if (preview.isComplete) {
+    return changesOf(preview) || preview.failed
+      ? "Preview. Nothing has been changed yet."
+      : "There is nothing to restore.";
+  }
+  return isBusy ? `Preview: ${some(checkedOf(preview), "object")} checked…` : "The preview is incomplete.";
+}
+
+/** @param {{ report: Report }} props */
+function Summary({ report }) {
+  const rows = GROUPS.flatMap(({ name, title, isChange }) => {
+    const group = report.groups[name];
+    if (!group?.objects) return [];
+    const examples = group.sample.map((key, index) => [index > 0 && ", ", html`<${Name} text=${key} />`]);
+    return html`<tr key=${name}>
+      <th scope="row">
+        ${title}
+        ${isChange && html`<div class="hint">${examples}${group.objects > group.sample.length && ", …"}</div>`}
+      </th>
+      <td class="number">${count(group.objects)}</td>
+      <td class="number">${bytes(group.bytes)}</td>
+    </tr>`;
+  });
+  return html`
+    ${
+      rows.length > 0 &&
+      html`<table class="small effects">
+        <thead><tr><th>Effect</th><th class="number">Objects</th><th class="number">Size</th></tr></thead>
+        <tbody>${rows}</tbody>
+      </table>`
+    }
+    ${
+      report.failed > 0 &&
+      html`<div class="problem" role="alert">
+        ${some(report.failed, "object")} could not be restored:
+        <ul class="names">
+          ${report.failures.map(({ key, message }) => html`<li><${Name} text=${key} />: ${sentence(message)}</li>`)}
+        </ul>
+      </div>`
+    }
+  `;
+}

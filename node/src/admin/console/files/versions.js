@@ -1,0 +1,148 @@
+// The versioning state of a bucket, and listing and deleting versions.
+
+import { call, decodedKey, list, parse, read, removeObjects } from "./s3.js";
+import { Refused } from "./session.js";
+
+/**
+ * @typedef {import("./s3.js").Item & { version: string, isCurrent: boolean, isDeleted: boolean }} Version `isDeleted`: it is a
+ *   delete marker.
+ * @typedef {{ mode: string, count: number, unit: string }} DefaultRetention `unit` is `Days` or `Years`.
+ * @typedef {{ status: string, hasLock: boolean, retention: DefaultRetention | null }} Versioning `status` is `Enabled`,
+ *   `Suspended`, or empty if the bucket never had versioning.
+ */
+
+const FOLDER_PAGE_NAMES = 200;
+/** A page of a folder with long histories is shown after this many requests, even if it is not full. */
+const FOLDER_PAGE_REQUESTS = 10;
+
+/** @param {string} bucket @returns {Promise<Versioning>} */
+export async function loadVersioning(bucket) {
+  const get = async (/** @type {string} */ name) =>
+    parse((await call("GET", `/${bucket}`, { query: { [name]: "" } })).text);
+  const status = read(await get("versioning"), "Status");
+  const lock = status === "Enabled" ? await get("object-lock").catch(nullOn(404)) : null;
+  const rule = lock?.querySelector("DefaultRetention");
+  const unit = read(rule ?? undefined, "Years") ? "Years" : "Days";
+  const retention = rule ? { mode: read(rule, "Mode"), count: Number(read(rule, unit)), unit } : null;
+  return { status, hasLock: lock !== null, retention };
+}
+
+/** The versioning state, or null if the access key may not read it. @param {string} bucket */
+export const visibleVersioning = (bucket) => loadVersioning(bucket).catch(nullOn(403));
+
+/** An error handler that turns one HTTP status into null. @param {number} status */
+export const nullOn = (status) => (/** @type {unknown} */ error) => {
+  if (error instanceof Refused && error.status === status) return null;
+  throw error;
+};
+
+/** @param {string} bucket @param {"Enabled" | "Suspended"} status */
+export const setVersioning = (bucket, status) =>
+  call("PUT", `/${bucket}`, {
+    query: { versioning: "" },
+    body: `<VersioningConfiguration><Status>${status}</Status></VersioningConfiguration>`,
+  });
+
+/** One response of ListObjectVersions. `nextKey` is its last key or folder if it is truncated.
+ * @param {string} bucket @param {import("./sign.js").Texts} query Empty parameters are omitted.
+ */
+async function listVersions(bucket, query) {
+  const given = Object.fromEntries(Object.entries(query).filter(([, value]) => value));
+  const { text } = await call("GET", `/${bucket}`, { query: { versions: "", "encoding-type": "url", ...given } });
+  const xml = parse(text);
+  return {
+    folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => decodedKey(entry, "Prefix")),
+    /** @type {Version[]} */
+    versions: [...xml.querySelectorAll("Version, DeleteMarker")].map((entry) => ({
+      key: decodedKey(entry, "Key"),
+      size: Number(read(entry, "Size")),
+      modified: new Date(read(entry, "LastModified")),
+      version: read(entry, "VersionId"),
+      isCurrent: read(entry, "IsLatest") === "true",
+      isDeleted: entry.localName === "DeleteMarker",
+    })),
+    nextKey: read(xml, "IsTruncated") === "true" ? decodedKey(xml, "NextKeyMarker") : null,
+  };
+}
+
+/** A page of a folder that includes deleted objects, and folders that contain only deleted objects.
+ * @param {string} bucket @param {string} prefix @param {string | null} after The `next` of the previous page.
+ * @returns {Promise<import("./s3.js").Page>}
+ */
+export async function listWithDeleted(bucket, prefix, after) {
+  /** @type {string[]} */
+  const folders = [];
+  /** @type {import("./s3.js").Item[]} */
+  const items = [];
+  let next = after;
+  for (let request = 0; request < FOLDER_PAGE_REQUESTS; request++) {
+    // Without a version ID marker, the listing skips the remaining versions of the last key.
+    const page = await listVersions(bucket, { prefix, delimiter: "/", "key-marker": next ?? "", "max-keys": "500" });
+    folders.push(...page.folders);
+    for (const { key, size, modified, isCurrent, isDeleted } of page.versions) {
+      if (isCurrent) items.push({ key, size, modified, isDeleted });
+    }
+    next = page.nextKey;
+    if (next === null || folders.length + items.length >= FOLDER_PAGE_NAMES) break;
+  }
+  // The names that exist are a subset of these, so one page of the same length covers them.
+  const count = folders.length + items.length + 1;
+  const existing = new Set(folders.length ? (await list(bucket, prefix, null, count, after)).folders : []);
+  return { folders, items, next, deletedFolders: folders.filter((name) => !existing.has(name)) };
+}
+
+/** A page of the versions of one object, newest first.
+ * @param {string} bucket @param {string} key @param {string | null} after The `next` of the previous page. @param {number} count
+ */
+export async function listHistory(bucket, key, after, count) {
+  /** @type {import("./sign.js").Texts} */
+  const position = after ? { "key-marker": key, "version-id-marker": after } : {};
+  // The key sorts before all other keys that start with it. The extra entry shows whether there is another page.
+  const page = await listVersions(bucket, { prefix: key, "max-keys": String(count + 1), ...position });
+  const versions = page.versions.filter((version) => version.key === key);
+  return {
+    versions: versions.slice(0, count),
+    next: versions.length > count ? (versions[count - 1]?.version ?? null) : null,
+  };
+}
+
+/** Removes the delete markers that hide the newest version of an object. @param {string} bucket @param {string} key */
+export async function undelete(bucket, key) {
+  /** @type {Version[]} */
+  const markers = [];
+  for (let after = /** @type {string | null} */ (null); ; ) {
+    const page = await listHistory(bucket, key, after, 100);
+    const newest = page.versions.findIndex(({ isDeleted }) => !isDeleted);
+    markers.push(...(newest < 0 ? page.versions : page.versions.slice(0, newest)));
+    if (newest >= 0) break;
+    if (!page.next) throw new Error("This object cannot be undeleted, because none of its versions is left.");
+    after = page.next;
+  }
+  const [failed] = await removeObjects(bucket, markers);
+  if (failed) throw new Error(failed.message);
+}
+
+/** Permanently deletes all versions of one object or of all objects below a prefix, and yields the result of each batch.
+ * The current version of a key is deleted last, and only if all others were. Otherwise a locked version or an interruption
+ * would make an old version current.
+ * @param {string} bucket @param {{ key: string } | { prefix: string }} target @param {boolean} bypassesGovernance
+ */
+export async function* purge(bucket, target, bypassesGovernance) {
+  const only = "key" in target ? target.key : null;
+  const range = "key" in target ? { prefix: target.key, "max-keys": "100" } : target;
+  for (let after = ""; ; ) {
+    const page = await listVersions(bucket, { ...range, "key-marker": after });
+    const versions = page.versions.filter(({ key }) => only === null || key === only);
+    const older = versions.filter(({ isCurrent }) => !isCurrent);
+    const failed = await removeObjects(bucket, older, bypassesGovernance);
+    const blocked = new Set(failed.map(({ key }) => key));
+    // The last key of a truncated page may have more versions, so it is listed again.
+    const unfinished = page.nextKey !== null && !blocked.has(page.nextKey) ? page.nextKey : null;
+    const finished = versions.filter(({ key }) => key !== unfinished);
+    const current = finished.filter(({ key, isCurrent }) => isCurrent && !blocked.has(key));
+    failed.push(...(await removeObjects(bucket, current, bypassesGovernance)));
+    yield { deleted: older.length + current.length - failed.length, failed };
+    if (page.nextKey === null || (only !== null && unfinished !== only)) return;
+    after = finished.at(-1)?.key ?? after;
+  }
+}
