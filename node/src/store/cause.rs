@@ -21,6 +21,10 @@ pub(super) enum ChangeCause {
     CreateDeleteMarker,
     /// A lifecycle rule that deletes an object or a version permanently.
     Expire,
+    /// A lifecycle rule that expires the current version in a versioned bucket.
+    ExpireWithMarker,
+    /// A lifecycle rule that changes the storage class.
+    Transition,
     PutRetention,
     PutLegalHold,
     PutTags,
@@ -50,6 +54,14 @@ impl ChangeCause {
         }
     }
 
+    /// Whether a client requested the change. Background work is throttled while clients are active.
+    pub(super) fn is_from_client(self) -> bool {
+        !matches!(
+            self,
+            ChangeCause::Expire | ChangeCause::ExpireWithMarker | ChangeCause::Transition
+        )
+    }
+
     /// The type of the event, if the change has one.
     pub(super) fn event_type(self) -> Option<Happened> {
         match self {
@@ -61,6 +73,8 @@ impl ChangeCause {
             ChangeCause::CreateDeleteMarker => Some(Happened::DeleteMarkerCreated),
             ChangeCause::PutRetention => Some(Happened::RetentionChanged),
             ChangeCause::Expire => Some(Happened::Expired),
+            ChangeCause::ExpireWithMarker => Some(Happened::ExpirationMarkerCreated),
+            ChangeCause::Transition => Some(Happened::Transitioned),
             ChangeCause::PutTags => Some(Happened::Tagged),
             ChangeCause::DeleteTags => Some(Happened::Untagged),
             ChangeCause::PutAcl => Some(Happened::Shared),

@@ -160,6 +160,7 @@ impl ClusterStore {
         let lifecycle = Arc::new(LifecycleWorker {
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
+            objects: objects.clone(),
             uploads: uploads.clone(),
             committer,
             day_ms: DAY_MS,

@@ -50,7 +50,9 @@ impl Committer {
         mut commit: VersionCommit<'a>,
     ) -> Result<Added, StoreError> {
         let (bucket, key) = (commit.bucket, commit.key);
-        self.coordinator.note_operation();
+        if commit.cause.is_from_client() {
+            self.coordinator.note_operation();
+        }
         let lock = commit.object.as_mut().map(|object| take_lock(&mut object.headers));
         let id = commit.object.as_ref().map(|object| object.version).unwrap_or_default();
         let content = commit

@@ -12,7 +12,7 @@ const USER_PREFIX: &str = "x-amz-meta-";
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const CHECKSUM_ALGORITHM: &str = "x-amz-checksum-algorithm";
-const STORAGE_CLASS: &str = "x-amz-storage-class";
+pub(crate) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// Headers that describe a row, and that neither clients nor copies may get.
 const INTERNAL: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
 

@@ -150,7 +150,9 @@ impl Objects {
         key: &ObjectKey,
         deletion: VersionDeletion,
     ) -> Result<Removed, StoreError> {
-        self.coordinator.note_operation();
+        if deletion.cause.is_from_client() {
+            self.coordinator.note_operation();
+        }
         let (id, op) = (deletion.id, self.coordinator.fresh_op());
         let command = match deletion.condition {
             Some(condition) => KeyCommand::DeleteVersionIf(id, deletion.bypass, condition),

@@ -13,6 +13,7 @@ mod full_disk;
 mod key_deletion;
 mod keys;
 mod lifecycle;
+mod lifecycle_versions;
 mod memory;
 mod quota;
 mod races;
