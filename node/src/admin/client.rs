@@ -115,10 +115,25 @@ impl Client {
         self.ask(Method::DELETE, path, Bytes::new()).await
     }
 
+    /// Sends a DELETE request that can take longer than other requests.
+    pub(crate) async fn delete_within(&mut self, timeout: Duration, path: &str) -> Result<(), ClientError> {
+        self.ask_within(timeout, Method::DELETE, path, Bytes::new()).await
+    }
+
     async fn ask<T: DeserializeOwned>(&mut self, method: Method, path: &str, body: Bytes) -> Result<T, ClientError> {
+        self.ask_within(ANSWER_TIMEOUT, method, path, body).await
+    }
+
+    async fn ask_within<T: DeserializeOwned>(
+        &mut self,
+        timeout: Duration,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T, ClientError> {
         let folder = self.folder.clone();
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.exchange(method, path, body)).await;
-        let answer = answer.map_err(|_| no_answer(folder.clone(), &format!("timed out after {ANSWER_TIMEOUT:?}")))?;
+        let answer = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
+        let answer = answer.map_err(|_| no_answer(folder.clone(), &format!("timed out after {timeout:?}")))?;
         let (status, bytes) = answer.map_err(|error| no_answer(folder.clone(), &*error))?;
         let json = |error| no_answer(folder.clone(), &error);
         if status.is_success() {

@@ -72,6 +72,7 @@ pub use peers::standing::{Life, Standing};
 pub use replica::summary::Span;
 pub(crate) use replica::summary::{Listable, checksum_of};
 pub(crate) use replica::versions::GATE_OP;
+pub(crate) use replica::versions::convert::version_of;
 pub use replica::{Replica, ReplicaService};
 pub use transition::elect::{ElectError, Elected};
 pub(crate) use transition::elect::{elect, force};

@@ -139,6 +139,12 @@ impl BucketIndex {
         self.bucket.object_key(row)
     }
 
+    /// Decodes the object key of a version row, including that of a null version.
+    pub(super) fn version_key(self, row: &[u8]) -> Option<RowKey> {
+        let (versioned, _) = VersionedKey::of_row(row, SHARD)?;
+        (versioned.bucket == self.bucket).then_some(versioned.key)
+    }
+
     /// Decodes the key of an upload row.
     pub(super) fn upload_key(self, row: &[u8]) -> Option<(Vec<u8>, UploadId)> {
         self.bucket.upload_key(row)

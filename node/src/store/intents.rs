@@ -200,7 +200,7 @@ impl EncryptionKeys {
 }
 
 /// The name of the key that these headers are encrypted with, if that key can be deleted.
-fn deletable_key(headers: &Headers) -> Option<String> {
+pub(super) fn deletable_key(headers: &Headers) -> Option<String> {
     let seal = Seal::read(headers).ok()??;
     let name = seal.method.key_name().filter(|name| *name != DEFAULT_KEY)?;
     Some(name.to_owned())

@@ -217,7 +217,7 @@ impl ClusterStore {
 
     /// Deletes an encryption key, which makes its objects unreadable. No write with the key takes effect afterwards.
     pub fn delete_secret(&self, name: &str) -> impl Future<Output = Result<(), SecretError>> {
-        self.encryption_keys.delete_secret(name)
+        self.encryption_keys.delete_secret(name, &self.objects.versions)
     }
 }
 

@@ -43,6 +43,7 @@ mod support;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod version_rows;
 mod versions;
 mod webhooks;
 
@@ -80,6 +81,7 @@ pub use object::OpenObject;
 pub(crate) use restore::{RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
 pub use secrets::{SecretError, SecretSummary};
 pub use uploads::idle::UnfinishedUploads;
+pub use versions::locked::LockedVersion;
 pub(crate) use webhooks::WebhookProgress;
 
 /// The object store of one node.

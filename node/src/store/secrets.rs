@@ -22,6 +22,8 @@ use super::intents::FreeSlots;
 use super::keys::SecretWrapping;
 use super::object::attributes::Headers;
 use super::support::{CoordinatorExt, require_format};
+use super::versions::Versions;
+use super::versions::locked::LockedVersion;
 use crate::cluster::{Coordinator, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, nodes_unready_for_format};
 use crate::env::seeded::NodeRules;
 
@@ -102,6 +104,9 @@ pub enum SecretError {
     /// The cluster could not do it.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A locked version is encrypted with the key, which stays usable.
+    #[error("encryption key {0} was not deleted, because a locked version is encrypted with it: {1}")]
+    Locked(String, Box<LockedVersion>),
 }
 
 /// What an entry says.
@@ -336,13 +341,16 @@ impl EncryptionKeys {
         Ok(summary(name, &document))
     }
 
-    /// Deletes an encryption key, which makes its objects unreadable. No write that uses the key takes effect afterwards
-    /// ([`trellis_spec::key_deletion`]).
-    pub(crate) async fn delete_secret(&self, name: &str) -> Result<(), SecretError> {
+    /// Deletes an encryption key, which makes its objects unreadable, unless one of them is locked. No write that uses the key
+    /// takes effect afterwards ([`trellis_spec::key_deletion`]).
+    pub(super) async fn delete_secret(&self, name: &str, versions: &Versions) -> Result<(), SecretError> {
         if name == DEFAULT_KEY {
             return Err(SecretError::IsDefault);
         }
-        let (mut deletion, mut mark, mut intents) = (Deletion::default(), None, Vec::new());
+        if self.secret_document(name).await?.is_none() {
+            return Err(SecretError::NoSuchKey(name.to_owned()));
+        }
+        let (mut deletion, mut mark, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
         loop {
             let step = deletion.step::<NodeRules>();
             match step {
@@ -356,9 +364,29 @@ impl EncryptionKeys {
                 DeletionStep::ListIntents => intents = self.list_intents(name).await?,
                 DeletionStep::Fence => self.fence_intents(std::mem::take(&mut intents)).await?,
                 DeletionStep::Erase => return self.replace_secret(name, mark, None).await,
-                DeletionStep::ScanLocks | DeletionStep::Abandon => {}
+                DeletionStep::ScanLocks => locked = versions.find_locked(name).await?,
+                DeletionStep::Abandon => {
+                    self.unmark_secret(name).await?;
+                    let locked = locked.expect("a deletion is abandoned only after a scan has found a lock");
+                    return Err(SecretError::Locked(name.to_owned(), Box::new(locked)));
+                }
             }
-            deletion.on_done(step);
+            match locked {
+                Some(_) => deletion.on_lock_found(),
+                None => deletion.on_done(step),
+            }
+        }
+    }
+
+    /// Removes the mark of this or an interrupted deletion, so that the key encrypts new objects again.
+    async fn unmark_secret(&self, name: &str) -> Result<(), SecretError> {
+        match self.secret_document(name).await? {
+            Some((mut document, stored)) if document.is_being_deleted => {
+                document.is_being_deleted = false;
+                self.replace_secret(name, Some(stored.made_by), Some(written(&document)))
+                    .await
+            }
+            Some(_) | None => Ok(()),
         }
     }
 

@@ -36,7 +36,8 @@ impl Exposure {
         let mut causes: Vec<String> = settings.map(str::to_owned).collect();
         if let Some(key) = &self.public_object {
             causes.push(format!(
-                "at least one object, {key:?}, has a public ACL (`aws s3api put-object-acl --acl private`)"
+                "at least one object, {key:?}, has a public ACL (`aws s3api put-object-acl --acl private`, with \
+                 `--version-id` for a noncurrent version)"
             ));
         }
         let block = format!("`trellis bucket deny {bucket} --everyone --block-public-access`");

@@ -44,6 +44,7 @@ impl From<SecretError> for Refused {
             SecretError::Exists(_)
             | SecretError::BeingDeleted(_)
             | SecretError::IsDefault
+            | SecretError::Locked(..)
             | SecretError::ChangedMeanwhile(_) => StatusCode::CONFLICT,
             SecretError::Store(error) => return error.into(),
         };

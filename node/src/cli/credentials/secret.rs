@@ -1,5 +1,7 @@
 //! `trellis encryption-key`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -59,7 +61,10 @@ pub(crate) struct Rotate {
 /// each node's commit log until compaction removes it, and in backups and snapshots of the data directories. Anyone who has
 /// such a copy and the cluster secret can still decrypt the objects.
 ///
-/// The command takes about 10 seconds, because it first stops all writes that use the key. If it is interrupted, run it again.
+/// The command fails, and the key stays usable, if a version with a legal hold or an unexpired retention period is encrypted with it.
+///
+/// The command takes about 10 seconds, because it first stops all writes that use the key, and longer if buckets with Object Lock
+/// have many versions. If it is interrupted, run it again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis encryption-key delete office --yes-lose-data")]
 pub(crate) struct Delete {
@@ -130,12 +135,16 @@ impl Rotate {
     }
 }
 
+/// A deletion scans all buckets with Object Lock twice.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+
 impl Delete {
     fn run(self) -> CliResult {
         let Delete { name, asking, .. } = self;
         asking.ask(async |mut node| {
-            note("stopping writes that use the key; this takes about 10 seconds");
-            node.delete(&format!("/v1/secrets/{}", coded(&name))).await?;
+            note("checking for locked versions and stopping writes that use the key; this takes at least 10 seconds");
+            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", coded(&name)))
+                .await?;
             asking.print(&json!({ "deleted": name }), |_| {
                 format!("deleted encryption key {name}")
             })

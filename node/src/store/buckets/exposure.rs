@@ -5,13 +5,11 @@ use std::time::Duration;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::exposure::{block_public_access, has_public_acl};
-use trellis_spec::listing::Counted;
+use trellis_spec::row::Object;
 
 use super::Buckets;
-use crate::cluster::Span;
-use crate::store::index::BucketIndex;
 use crate::store::object::attributes;
-use crate::store::read_failed;
+use crate::store::version_rows::VersionRows;
 
 /// How long the objects of one bucket are searched. Commands wait 60 seconds for a response.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +25,8 @@ pub(crate) enum PublicObjects {
 }
 
 impl Buckets {
-    /// Searches a bucket for an object whose ACL grants access to anonymous users or to every access key.
+    /// Searches a bucket for an object whose ACL grants access to anonymous users or to every access key. Noncurrent
+    /// versions count, because they can be read by their IDs.
     pub(crate) async fn find_public_object(&self, bucket: &BucketInfo) -> Result<PublicObjects, StoreError> {
         let search = self.search_objects(bucket);
         let found = self.coordinator.env.timeout(SEARCH_TIMEOUT, search).await;
@@ -35,19 +34,14 @@ impl Buckets {
     }
 
     async fn search_objects(&self, bucket: &BucketInfo) -> Result<PublicObjects, StoreError> {
-        let index = BucketIndex::of(bucket);
-        let mut span = Some(index.span(index.objects_from(b""), self.coordinator.limits.scan_max_rows));
-        while let Some(current) = span {
-            let listed = self.coordinator.list(&current, Counted::All).await;
-            let page = listed.map_err(read_failed)?.page;
-            for (key, row) in page.live() {
-                let metadata = row.object().map(|object| attributes::to_metadata(&object.headers));
-                if metadata.as_ref().is_some_and(has_public_acl) {
-                    let key = String::from_utf8_lossy(index.object_key(key).unwrap_or_default());
-                    return Ok(PublicObjects::Found(key.into_owned()));
+        let is_public = |object: &Object| has_public_acl(&attributes::to_metadata(&object.headers));
+        let mut rows = VersionRows::of(&self.coordinator, bucket);
+        while let Some(page) = rows.next_page().await? {
+            for (key, version) in page {
+                if version.body.object().is_some_and(is_public) {
+                    return Ok(PublicObjects::Found(key));
                 }
             }
-            span = page.bound.map(|from| Span { from, ..current });
         }
         Ok(PublicObjects::None)
     }

@@ -14,6 +14,7 @@ mod key_deletion;
 mod keys;
 mod lifecycle;
 mod lifecycle_versions;
+mod locked_versions;
 mod memory;
 mod quota;
 mod races;

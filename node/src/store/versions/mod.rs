@@ -4,6 +4,7 @@
 
 pub(super) mod convert;
 mod listing;
+pub(super) mod locked;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
