@@ -1,23 +1,31 @@
 //! Decides what a salvage keeps of each row of a damaged store.
 //!
 //! An object whose body or metadata is lost stays a corrupt row, so that it fails rather than reverts, and can be overwritten or
-//! deleted. A bucket whose settings are lost keeps its objects and loses only the settings. Derived rows are computed again.
+//! deleted. A bucket whose settings are lost keeps its objects and loses only the settings; its versioning state and Object
+//! Lock are inferred from its rows, because they must never be turned off. Derived rows are computed again, including the current
+//! row of a versioned key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
+use trellis_s3api::settings::{Setting, Settings, SettingsChange};
+use trellis_spec::gate::Gate;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{BlockName, BucketId, Row, bucket_of};
+use trellis_spec::row::{BlockName, BucketId, Document, Inline, Row, VersionedKey, bucket_of};
+use trellis_spec::version::RowId;
+use trellis_spec::version::lock::Lock;
 
 use super::common::keyspace::{PartitionEpoch, physical};
 use super::common::row_names::describe;
 use super::replica::cells::live_mut;
 use super::replica::corrupt::register_of;
 use super::replica::tallies::COUNTED_AT;
+use super::replica::versions::loaded::mark_of;
 use super::wire::{decode, encode};
 use crate::storage::salvage::{Remains, Remnant};
 use crate::storage::{CORRUPT_VALUE, OpenError, RowsError, corrupt_key};
-use crate::tags::table::{CORRUPT_KEYS, HEADS, INLINE_BODIES, LAYOUTS, TALLIES};
+use crate::tags::table::{CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, LAYOUTS, TALLIES};
 
 /// Keys that are read at a time.
 const PAGE_KEYS: usize = 4096;
@@ -34,7 +42,7 @@ pub(crate) enum SalvageError {
 /// The result of a salvage.
 #[derive(Debug, Default)]
 pub(crate) struct Salvaged {
-    /// The number of intact objects.
+    /// The number of intact objects, including noncurrent versions.
     pub(crate) objects: u64,
     /// How many of them belong to buckets whose own record is lost, and so cannot be reached.
     pub(crate) unreachable_objects: u64,
@@ -50,6 +58,12 @@ struct Salvage<'a> {
     put: &'a mut Sink<'a>,
     buckets: BTreeMap<BucketId, String>,
     objects: BTreeMap<BucketId, u64>,
+    /// The versioning state that the gate or the versions of a bucket imply.
+    versioning: BTreeMap<BucketId, Versioning>,
+    /// The buckets that have a version with a retention period or a legal hold.
+    locked: BTreeSet<BucketId>,
+    /// The rows of the buckets whose settings are lost, and their keys. They are written last.
+    without_settings: Vec<(PartitionEpoch, Vec<u8>, Cell<Row>)>,
     /// The keys of lost registers, and `None` for other rows.
     lost: Vec<Option<Vec<u8>>>,
 }
@@ -61,6 +75,9 @@ pub(crate) fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result
         put,
         buckets: BTreeMap::new(),
         objects: BTreeMap::new(),
+        versioning: BTreeMap::new(),
+        locked: BTreeSet::new(),
+        without_settings: Vec::new(),
         lost: Vec::new(),
     };
     // Layouts form a chain. Without one of them the node starts from the first layout, and learns the others again.
@@ -75,6 +92,7 @@ pub(crate) fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result
         _ if key == COUNTED_AT => Ok(()),
         _ => salvage.row(key),
     })?;
+    salvage.replace_settings()?;
     Ok(salvage.finish())
 }
 
@@ -101,39 +119,106 @@ impl Salvage<'_> {
             (None, _) => {}
             (Some(Remnant::Value(value)), None) => (self.put)(stored.clone(), value)?,
             (Some(Remnant::Value(head)), Some((epoch, key))) => self.register(epoch, key, head)?,
-            (Some(Remnant::Lost), None) => self.lost.push(None),
-            (Some(Remnant::Lost), Some((_, key))) => {
+            (Some(Remnant::Lost), None) => {
+                self.lost.push(None);
+                // Only the presence of a mark matters.
+                if stored.first() == Some(&DISAGREEMENTS) {
+                    (self.put)(stored.clone(), encode(&()))?;
+                }
+            }
+            (Some(Remnant::Lost), Some((epoch, key))) => {
                 self.lost.push(Some(key.to_vec()));
-                (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
-                (self.put)(corrupt_key(stored), Bytes::new())?;
+                if !self.drop_if_current(epoch, key)? {
+                    (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
+                    (self.put)(corrupt_key(stored), Bytes::new())?;
+                }
             }
         }
         Ok(())
     }
 
-    fn register(&mut self, epoch: PartitionEpoch, key: &[u8], mut head: Bytes) -> Result<(), SalvageError> {
+    fn register(&mut self, epoch: PartitionEpoch, key: &[u8], head: Bytes) -> Result<(), SalvageError> {
         let mut cell: Cell<Row> = decode(&head).unwrap_or_default();
         if let Some(row) = live_mut(&mut cell) {
             if let Some((bucket, id)) = row.bucket().zip(key.get(1..).and_then(|id| id.try_into().ok())) {
                 self.buckets.insert(BucketId(id), bucket.name.clone());
             }
+            self.note_versioning(key, row);
             if self.body(epoch, key, row.body_digest())? {
-                if let Some(bucket) = bucket_of(key).filter(|_| row.object().is_some()) {
+                let is_object = row.object().is_some() && !key.starts_with(b"c");
+                if let Some(bucket) = bucket_of(key).filter(|_| is_object) {
                     *self.objects.entry(bucket).or_default() += 1;
                 }
             } else {
                 self.lost.push(Some(key.to_vec()));
-                if let Row::Extended(extended) = row
-                    && key.starts_with(b"b")
-                {
-                    extended.document = None;
-                    head = encode(&cell);
-                } else {
-                    (self.put)(corrupt_key(&physical(INLINE_BODIES, epoch, key)), Bytes::new())?;
+                if key.starts_with(b"b") {
+                    self.without_settings.push((epoch, key.to_vec(), cell));
+                    return Ok(());
                 }
+                if self.drop_if_current(epoch, key)? {
+                    return Ok(());
+                }
+                (self.put)(corrupt_key(&physical(INLINE_BODIES, epoch, key)), Bytes::new())?;
             }
         }
         Ok((self.put)(physical(HEADS, epoch, key), head)?)
+    }
+
+    /// If a lost row is the current row of a versioned key, marks the key instead, so that the next reader rebuilds the row from
+    /// the versions. Returns whether it is.
+    fn drop_if_current(&mut self, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, SalvageError> {
+        // The shard does not affect the keys of rows.
+        let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
+            return Ok(false);
+        };
+        (self.put)(physical(DISAGREEMENTS, epoch, &mark_of(&key)), encode(&()))?;
+        Ok(true)
+    }
+
+    fn note_versioning(&mut self, key: &[u8], row: &Row) {
+        let Some(bucket) = key.get(1..).and_then(<[u8]>::first_chunk).copied().map(BucketId) else {
+            return;
+        };
+        if matches!(row, Row::Gate(Gate::Suspended)) {
+            self.versioning.insert(bucket, Versioning::Suspended);
+        } else if matches!(row, Row::Gate(gate) if gate.is_versioned()) || row.version().is_some() {
+            self.versioning.entry(bucket).or_insert(Versioning::Enabled);
+        }
+        if row.version().is_some_and(|version| version.lock != Lock::default()) {
+            self.locked.insert(bucket);
+        }
+    }
+
+    /// Writes the rows of the buckets whose settings are lost.
+    fn replace_settings(&mut self) -> Result<(), SalvageError> {
+        for (epoch, key, mut cell) in std::mem::take(&mut self.without_settings) {
+            let bucket = live_mut(&mut cell).and_then(|row| Some(row.bucket()?.id));
+            let text = bucket.and_then(|bucket| self.inferred_settings(bucket));
+            if let Some(Row::Extended(extended)) = live_mut(&mut cell) {
+                extended.document = text.as_ref().map(|text| Document {
+                    size: text.len() as u64,
+                    text: Inline {
+                        digest: BlockName::of(text),
+                        bytes: None,
+                    },
+                });
+            }
+            if let Some(text) = text {
+                (self.put)(physical(INLINE_BODIES, epoch, &key), text.into())?;
+            }
+            (self.put)(physical(HEADS, epoch, &key), encode(&cell))?;
+        }
+        Ok(())
+    }
+
+    /// The stored form of the settings that the rows of a versioned bucket imply.
+    fn inferred_settings(&self, bucket: BucketId) -> Option<Vec<u8>> {
+        let object_lock = self.locked.contains(&bucket).then(|| ObjectLock::default().document());
+        let change = SettingsChange::from([
+            (Setting::Versioning, self.versioning.get(&bucket)?.document()),
+            (Setting::ObjectLock, object_lock),
+        ]);
+        serde_json::to_vec(&Settings::default().changed(&change)?).ok()
     }
 
     /// Keeps the inline body with this digest. Returns false if it is lost: the body of an earlier version may have taken its place.

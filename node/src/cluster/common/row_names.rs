@@ -1,7 +1,8 @@
 //! Names of rows for operators.
 
 use trellis_s3api::object::hex;
-use trellis_spec::row::bucket_of;
+use trellis_spec::row::{VersionedKey, bucket_of};
+use trellis_spec::version::{RowId, VersionId};
 
 /// Describes the register with this key; `None` is a row of another table. `bucket_name` is the name of its bucket, if known.
 pub(crate) fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String {
@@ -11,22 +12,32 @@ pub(crate) fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String 
     let id = bucket_of(key);
     let bucket = bucket_name.map_or_else(|| hex(&id.unwrap_or_default().0), str::to_owned);
     let path = |object: &[u8]| format!("s3://{bucket}/{}", printable(object));
-    let object = id.and_then(|id| id.object_key(key));
+    // The shard does not affect the keys of rows.
+    if let Some((versioned, row)) = VersionedKey::of_row(key, 0) {
+        let path = path(&versioned.key);
+        return match row {
+            RowId::Current => format!("the record of the current version of {path}"),
+            RowId::Version(VersionId::Null) => path,
+            RowId::Version(VersionId::Stamped(id)) => format!("version {:016x}{:016x} of {path}", id.time, id.by.0),
+        };
+    }
+    if let Some(versioned) = VersionedKey::of_attempt_log(key, 0) {
+        return format!("the attempt log of a version of {}", path(&versioned.key));
+    }
     let upload = id.and_then(|id| id.upload_key(key));
-    match (object, upload, table) {
-        (Some(object), ..) => path(object),
-        (None, Some((object, _)), _) => format!("a multipart upload of {}", path(&object)),
-        (None, None, b'a') => format!("an annotation in bucket {bucket}"),
-        (None, None, b'b') => format!(
+    match (upload, table) {
+        (Some((object, _)), _) => format!("a multipart upload of {}", path(&object)),
+        (None, b'a') => format!("an annotation in bucket {bucket}"),
+        (None, b'b') => format!(
             "the settings of bucket {}",
             bucket_name.map_or_else(|| hex(rest), str::to_owned)
         ),
-        (None, None, b'g') => format!("the gate of bucket {}", hex(rest)),
-        (None, None, b'n') => format!("the bucket name {}", printable(rest)),
-        (None, None, b'k') => format!("the access key {}", printable(rest)),
-        (None, None, b'p') => format!("a part of the upload {}", hex(rest.get(..16).unwrap_or(rest))),
-        (None, None, b'm') => format!("the block list of the version {}", hex(rest.get(..16).unwrap_or(rest))),
-        (None, None, _) => format!("the cluster setting {}", printable(rest)),
+        (None, b'g') => format!("the gate of bucket {}", hex(rest)),
+        (None, b'n') => format!("the bucket name {}", printable(rest)),
+        (None, b'k') => format!("the access key {}", printable(rest)),
+        (None, b'p') => format!("a part of the upload {}", hex(rest.get(..16).unwrap_or(rest))),
+        (None, b'm') => format!("the block list of the version {}", hex(rest.get(..16).unwrap_or(rest))),
+        (None, _) => format!("the cluster setting {}", printable(rest)),
     }
 }
 
@@ -40,4 +51,31 @@ fn printable(bytes: &[u8]) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use trellis_spec::row::{self, BucketId};
+    use trellis_spec::stamp::Stamp;
+
+    use super::*;
+
+    #[test]
+    fn rows_of_a_versioned_key_are_named_after_the_object() {
+        let (bucket, key) = (BucketId([7; 16]), b"a\n".to_vec());
+        let key = VersionedKey { bucket, shard: 0, key };
+        let rows = [
+            key.version(VersionId::Null),
+            key.version(VersionId::Stamped(Stamp::new(0xab, 1))),
+            key.row(RowId::Current),
+            key.attempt_log(row::VersionId([1; 16])),
+        ];
+        let expected = [
+            r"s3://photos/a\n",
+            r"version 00000000000000ab0000000000000001 of s3://photos/a\n",
+            r"the record of the current version of s3://photos/a\n",
+            r"the attempt log of a version of s3://photos/a\n",
+        ];
+        assert_eq!(rows.map(|row| describe(Some(&row.key), Some("photos"))), expected);
+    }
 }

@@ -19,6 +19,7 @@ use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row,
 use super::condition::{Inquiry, told, written};
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::calls::Calls;
+use crate::cluster::coordinator::operations::ClusterError;
 use crate::cluster::coordinator::place::Target;
 use crate::cluster::replica::Replica;
 use crate::cluster::wire::{decode, encode};
@@ -59,7 +60,7 @@ pub struct LostObjects {
 /// What a reference is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Whose {
-    /// An object that was written at once: its row.
+    /// An object that was written in one request: its row or its attempt log.
     Object(Address),
     /// What was uploaded in parts.
     Upload(UploadId),
@@ -154,6 +155,8 @@ pub(crate) async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostO
     let looking = futures_util::stream::iter(looking).buffer_unordered(READS_AT_A_TIME);
     let mut objects: Vec<LostObject> = looking.filter_map(std::future::ready).collect().await;
     objects.sort();
+    // Several versions of a key can be affected.
+    objects.dedup();
     LostObjects { objects, more }
 }
 
@@ -162,19 +165,13 @@ pub(crate) async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostO
 async fn lost_object(coordinator: &Coordinator, whose: Whose, rows: Concerned) -> Option<LostObject> {
     match whose {
         Whose::Object(address) => {
-            let is_named = match coordinator.read(&Target::of(address.clone()), Fetch::Head).await {
-                Ok(found) => {
-                    let row = found.accepted.as_ref().and_then(|held| held.content.live());
-                    row.is_some_and(|row| rows.iter().any(|(_, version)| row.names(*version)))
+            for (_, version) in rows {
+                // An object that cannot be checked is reported.
+                if is_stored(coordinator, &address, version).await.unwrap_or(true) {
+                    return by_name(coordinator, &address).await;
                 }
-                // It may well be.
-                Err(_) => true,
-            };
-            if is_named {
-                by_name(coordinator, &address).await
-            } else {
-                None
             }
+            None
         }
         Whose::Upload(upload) => {
             let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(part_now(coordinator, part, version)) };
@@ -218,10 +215,34 @@ async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool
         UploadState::Aborted => None,
         UploadState::Completed(completion) => {
             let (object, _) = upload.uploaded_object()?;
-            let row = row_now(coordinator, object).await?;
-            row.names(completion.object.version).then_some(true)
+            let is_stored = is_stored(coordinator, &object, completion.object.version).await;
+            is_stored.ok()?.then_some(true)
         }
     }
+}
+
+/// Whether the object that a reference attributes to the row `owner` still exists. In a versioned bucket, it can be in any version
+/// that its attempt log lists, including a restored version that shares its blocks.
+async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId) -> Result<bool, ClusterError> {
+    let read = |address| async move {
+        let found = coordinator.read(&Target::of(address), Fetch::Head).await?;
+        Ok::<_, ClusterError>(found.into_live())
+    };
+    let stores = |row: Option<Row>| row.is_some_and(|row| row.attempt_log().is_none() && row.names(object));
+    if stores(read(owner.clone()).await?) {
+        return Ok(true);
+    }
+    let Some(key) = owner.versioned_key() else {
+        return Ok(false);
+    };
+    let log = read(key.attempt_log(object)).await?;
+    let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
+    for attempt in attempts.unwrap_or_default() {
+        if stores(read(key.version(attempt.id)).await?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn part_now(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {
@@ -234,10 +255,10 @@ async fn by_name(coordinator: &Coordinator, row: &Address) -> Option<LostObject>
     let Placement::Index(bucket, _) = row.placement else {
         return None;
     };
-    let key = match bucket.object_key(&row.key) {
-        Some(key) => key.to_vec(),
+    let key = match row.versioned_key() {
+        Some(versioned) => versioned.key,
         None => match row_now(coordinator, row.clone()).await?.needed_by()? {
-            NeededBy::Version { row, .. } => bucket.object_key(&row.key)?.to_vec(),
+            NeededBy::Version { row, .. } => row.versioned_key()?.key,
             NeededBy::Upload(_) => return None,
         },
     };

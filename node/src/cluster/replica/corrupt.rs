@@ -17,7 +17,7 @@ use super::writer::Writer;
 use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use crate::cluster::wire::{decode, encode};
 use crate::storage::{Batch, Change, Room, RowsError, corrupt_key};
-use crate::tags::table::{CEILINGS, CORRUPT_KEYS, HEADS, INLINE_BODIES};
+use crate::tags::table::{CEILINGS, CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES};
 
 /// A ceiling is this far above the stamp that raised it. It is well below the clock skew that replicas accept.
 const HEADROOM_US: u64 = 500_000;
@@ -122,6 +122,7 @@ impl Replica {
             // This node has left the partition.
             Some(_) => Corrupt::Resolved,
             None => match self.cells.rows.get(stored) {
+                Err(RowsError::Corrupt) if stored.first() == Some(&DISAGREEMENTS) => self.rewrite_mark(stored)?,
                 Err(RowsError::Corrupt) => Corrupt::Other,
                 found => found.map(|_| Corrupt::Resolved)?,
             },
@@ -131,6 +132,21 @@ impl Replica {
             self.cells.rows.apply_within(vec![unlisted], Room::Upkeep)?;
         }
         Ok(found)
+    }
+
+    /// Replaces a corrupt [mark](super::versions::loaded). Only its presence matters, and a superfluous one is harmless.
+    fn rewrite_mark(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
+        let Some(epoch) = epoch_of(stored) else {
+            return Ok(Corrupt::Other);
+        };
+        let _rows = self.cells.lock(epoch.partition);
+        let change = match self.epoch(epoch.partition) == Some(epoch) {
+            true => Change::Put(encode(&())),
+            false => Change::Remove,
+        };
+        let mark = (Bytes::copy_from_slice(stored), change);
+        self.cells.rows.apply_within(vec![mark], Room::Upkeep)?;
+        Ok(Corrupt::Resolved)
     }
 
     fn examine_register(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<Corrupt, CellsError> {

@@ -1,14 +1,17 @@
 //! Whose blocks are lost, when no node has them any more.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
+use trellis_s3api::store::versions::{DeleteObject, ObjectVersion, VersionBound, VersionScan};
 use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
 
 use super::repairs::A_ROUND;
@@ -121,5 +124,58 @@ fn objects_copies_and_uploads_of_lost_blocks_are_told_as_what_they_are() {
         sites.put(0, odd, &Bytes::from_static(b"again")).await.unwrap();
         let told = sites.sites[1].coordinator.lost_objects(9).await;
         assert_eq!(told.objects, all[..2]);
+    });
+}
+
+#[test]
+fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
+    Simulation::run(43, |simulation| async move {
+        let sites = Sites::three(&simulation).await;
+        let (store, origin, bucket) = (&sites.sites[0].store, origin(), &sites.bucket);
+        sites.put(0, "legacy", &body(1)).await.unwrap();
+        sites.enable_object_lock().await;
+        let delete = async |name: &str, version| {
+            let request = DeleteObject {
+                version: Some(version),
+                ..DeleteObject::default()
+            };
+            store.delete(&origin, bucket, &key(name), request).await.unwrap();
+        };
+        let null = ObjectVersion {
+            key: &key("legacy"),
+            version: &VersionId::null(),
+        };
+        let restored = store.restore_version(&origin, bucket, null, WriteCondition::none());
+        restored.await.unwrap();
+        delete("legacy", VersionId::null()).await;
+        for filled_with in [2, 2, 4] {
+            sites.put(0, "noncurrent", &body(filled_with)).await.unwrap();
+        }
+        let (film, part) = sites.upload("film", 3, body(3)).await;
+        let completion = Completion {
+            parts: vec![part],
+            ..Completion::default()
+        };
+        let (name, condition) = (key("film"), WriteCondition::none());
+        let completed = store.complete_upload(&origin, bucket, &name, &film, completion, condition);
+        completed.await.unwrap();
+        simulation.sleep(A_ROUND).await;
+
+        sites.lose_everywhere(&[1, 2, 3]);
+        simulation.sleep(A_WHILE).await;
+        let lost = async || {
+            let lost = sites.sites[1].coordinator.lost_objects(9).await.objects;
+            lost.into_iter().map(|object| object.key).collect::<Vec<_>>()
+        };
+        assert_eq!(lost().await, ["film", "legacy", "noncurrent"]);
+        let scan = VersionScan {
+            prefix: String::new(),
+            from: VersionBound::Key(Bound::Unbounded),
+            limit: 10,
+        };
+        for listed in store.scan_versions(bucket, scan).await.unwrap().entries {
+            delete(listed.key.as_str(), listed.version).await;
+        }
+        assert!(lost().await.is_empty());
     });
 }

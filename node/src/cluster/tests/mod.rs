@@ -4,6 +4,7 @@
 mod bucket_deletions;
 mod contention;
 mod corruption;
+mod damaged_versions;
 mod due;
 mod encodings;
 mod events;

@@ -39,7 +39,7 @@ pub(super) struct LoadedKey<'a> {
 }
 
 /// The key of a mark within its epoch.
-pub(in crate::cluster::replica) fn mark_of(key: &VersionedKey) -> Vec<u8> {
+pub(in crate::cluster) fn mark_of(key: &VersionedKey) -> Vec<u8> {
     [&key.bucket.0[..], &key.key].concat()
 }
 

@@ -5,7 +5,7 @@
 
 pub(crate) mod convert;
 mod listing;
-pub(super) mod loaded;
+pub(in crate::cluster) mod loaded;
 
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::peer::{Answer, rejection};

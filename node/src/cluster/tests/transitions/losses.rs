@@ -40,6 +40,9 @@ fn what_each_bucket_loses_is_what_can_not_be_read_any_more() {
         }
         for (number, bucket) in buckets.iter().enumerate() {
             sites.bucket = bucket.clone();
+            if number % 2 == 1 {
+                sites.enable_object_lock().await;
+            }
             for object in 0..OBJECTS {
                 // Every other one has a block.
                 let size = [1, INLINE_MAX_BYTES + 1][object % 2];

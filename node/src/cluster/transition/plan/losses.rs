@@ -255,20 +255,24 @@ impl Look<'_> {
         }
     }
 
-    /// About which part of a bucket's objects in a partition cannot be read any more, for their blocks are gone.
+    /// Estimates the share of a bucket's objects and versions in a partition whose blocks are gone. Current rows are copies
+    /// of versions, and are not counted.
     async fn lost_objects(&self, partition: Partition, bucket: BucketId) -> Option<u64> {
         let (mut seen, mut lost) = (0, 0);
-        self.rows(partition, &bucket.objects_from(b""), |_, row| {
-            if let Some(object) = row.object() {
-                seen += 1;
-                lost += self.lost_of(object);
-            }
-            match seen < SAMPLE {
-                true => Next::Row,
-                false => Next::Enough,
-            }
-        })
-        .await?;
+        for table in [bucket.objects_from(b""), bucket.versions_from(b"")] {
+            let limit = seen + SAMPLE;
+            self.rows(partition, &table, |_, row| {
+                if let Some(object) = row.object() {
+                    seen += 1;
+                    lost += self.lost_of(object);
+                }
+                match seen < limit {
+                    true => Next::Row,
+                    false => Next::Enough,
+                }
+            })
+            .await?;
+        }
         Some(match (lost, seen) {
             (0, _) | (_, 0) => 0,
             (lost, seen) => (lost / seen).max(1),
@@ -311,11 +315,11 @@ impl Look<'_> {
         found.difference(known).count() as u64
     }
 
-    /// The buckets of which a partition has objects or uploads.
+    /// The buckets of which a partition has objects, versions or uploads.
     fn buckets_in(&self, partition: Partition) -> Boxed<'_, BTreeSet<BucketId>> {
         Box::pin(async move {
             let mut found = BTreeSet::new();
-            for table in [b"o", b"u"] {
+            for table in [b"o", b"v", b"u"] {
                 // Who does not answer shows none.
                 self.rows(partition, table, |key, _| {
                     let Some(bucket) = bucket_of(key) else { return Next::Row };

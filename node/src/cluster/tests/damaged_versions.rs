@@ -1,0 +1,145 @@
+//! Corrupt rows and salvage in a versioned bucket.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::lock::LockChange;
+use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::row::{BucketId, Placement};
+
+use super::{Simulation, Sites, key, origin};
+use crate::cluster::common::keyspace::{PREFIX_BYTES, physical};
+use crate::cluster::salvage::salvage;
+use crate::storage::salvage::Remains;
+use crate::storage::{CORRUPT_VALUE, Change, RowsError};
+use crate::tags::table::{DISAGREEMENTS, HEADS, INLINE_BODIES};
+
+const REPAIR: Duration = Duration::from_secs(30);
+
+fn body(byte: u8) -> Bytes {
+    vec![byte; 100].into()
+}
+
+impl Sites {
+    pub(super) async fn enable_object_lock(&self) {
+        let change = SettingsChange::from([
+            (Setting::Versioning, Versioning::Enabled.document()),
+            (Setting::ObjectLock, Some(ObjectLock::default().document())),
+        ]);
+        let store = &self.sites[0].store;
+        store.change_settings(&origin(), &self.bucket, change).await.unwrap();
+    }
+
+    fn stored_rows(&self) -> Vec<(Bytes, Bytes)> {
+        let rows = &self.sites[0].coordinator.replica.cells().rows;
+        rows.scan(&[], &[u8::MAX], usize::MAX).unwrap().value
+    }
+}
+
+/// Whether a key of the row store is in `table` and belongs to a register whose key starts with `letter`.
+fn is_in(stored: &[u8], table: u8, letter: u8) -> bool {
+    stored[0] == table && stored.get(PREFIX_BYTES) == Some(&letter)
+}
+
+#[test]
+fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
+    for letter in [Some(b'c'), Some(b'v'), None] {
+        Simulation::run(1, |simulation| async move {
+            let three = Sites::three(&simulation).await;
+            three.enable_object_lock().await;
+            for byte in [1, 2] {
+                three.put(0, "a", &body(byte)).await.unwrap();
+            }
+            simulation.sleep(Duration::from_secs(1)).await;
+            let coordinator = &three.sites[0].coordinator;
+            let mut keys: Vec<Bytes> = three.stored_rows().into_iter().map(|(key, _)| key).collect();
+            keys.retain(|key| letter.is_some_and(|letter| is_in(key, HEADS, letter)));
+            if letter.is_none() {
+                let id = BucketId(three.bucket.id.0);
+                let partition = coordinator.place(&Placement::Index(id, 0)).partition;
+                let epoch = coordinator.replica.epoch(partition).unwrap();
+                keys.push(physical(DISAGREEMENTS, epoch, &[&id.0[..], b"a"].concat()));
+            }
+            assert!(!keys.is_empty());
+            let rows = &coordinator.replica.cells().rows;
+            for key in &keys {
+                let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
+                rows.apply(vec![(key.clone(), marker)]).unwrap();
+                assert!(matches!(rows.get(key), Err(RowsError::Corrupt)));
+            }
+            assert_eq!(three.get(0, "a").await.unwrap(), body(2));
+            simulation.sleep(REPAIR).await;
+            assert!(keys.iter().all(|key| rows.get(key).is_ok()), "{letter:?}");
+            assert_eq!(coordinator.repairs().corrupt.get().count, 0);
+            three.sites[2].node.crash();
+            assert_eq!(three.get(0, "a").await.unwrap(), body(2));
+        });
+    }
+}
+
+#[test]
+fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() {
+    Simulation::run(2, |simulation| async move {
+        let mut one = Sites::start(&simulation, 1, 1).await;
+        one.enable_object_lock().await;
+        for byte in [1, 2] {
+            one.put(0, "a", &body(byte)).await.unwrap();
+        }
+        let (origin, name, hold) = (origin(), key("a"), LockChange::LegalHold(true));
+        let held = one.sites[0].store.change_lock(&origin, &one.bucket, &name, None, hold);
+        held.await.unwrap();
+        one.put(0, "b", &body(3)).await.unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+
+        let directory = tempfile::tempdir().unwrap();
+        let [empty, damaged, scratch, more_scratch] = ["empty", "damaged", "scratch", "more"].map(|name| {
+            let path = directory.path().join(name);
+            std::fs::create_dir(&path).unwrap();
+            path
+        });
+        std::fs::create_dir(empty.join("log")).unwrap();
+        let nothing = Remains::read(&empty, &scratch).unwrap();
+        let mut store = nothing.replacement(&damaged, one.sites[0].node.env().random).unwrap();
+        let before = one.stored_rows();
+        for (key, value) in before.clone() {
+            let is_lost = is_in(&key, INLINE_BODIES, b'b') || (is_in(&key, HEADS, b'c') && key.ends_with(b"a"));
+            let value = if is_lost {
+                Bytes::from_static(CORRUPT_VALUE)
+            } else {
+                value
+            };
+            store.put(key, value).unwrap();
+        }
+        store.close().unwrap();
+
+        let mut after = BTreeMap::from_iter(before.into_iter().map(|(key, _)| (key, Change::Remove)));
+        let mut put = |key, value| {
+            after.insert(key, Change::Put(value));
+            Ok(())
+        };
+        let salvaged = salvage(&Remains::read(&damaged, &more_scratch).unwrap(), &mut put).unwrap();
+        let lost = [
+            "the record of the current version of s3://bucket/a",
+            "the settings of bucket bucket",
+        ];
+        assert_eq!((salvaged.objects, salvaged.lost), (3, lost.map(str::to_owned).into()));
+
+        let rows = &one.sites[0].coordinator.replica.cells().rows;
+        rows.apply(after.into_iter().collect()).unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+        one.restart(0, one.sites[0].left.rows.clone());
+        let store = &one.sites[0].store;
+        let settings = store.settings_now(&one.bucket).await.unwrap();
+        assert_eq!(settings.versioning(), Versioning::Enabled);
+        assert!(settings.object_lock().is_some());
+        assert_eq!(one.get(0, "a").await.unwrap(), body(2));
+        assert_eq!(
+            store.delete_bucket(&origin, &one.bucket).await,
+            Err(StoreError::BucketNotEmpty)
+        );
+    });
+}
