@@ -5,7 +5,7 @@ use std::sync::Arc;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::quota::Quota;
-use trellis_s3api::settings::{Settings, SettingsChange};
+use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 
 use super::Buckets;
 use super::versioning::open_gate;
@@ -49,6 +49,12 @@ impl Buckets {
             let mut row = stored.row;
             let changed = row.settings.changed(change).ok_or(StoreError::EntityTooLarge)?;
             if changed == *row.settings {
+                // An earlier request with an unknown outcome may have made this change without publishing it.
+                let is_repeat = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
+                if is_repeat && open_gate(&changed).is_versioned() {
+                    self.publish_versioning(id, open_gate(&changed), stored.ballot).await;
+                    self.forget_bucket(id);
+                }
                 return Ok(());
             }
             row.settings.check_transition(&changed)?;

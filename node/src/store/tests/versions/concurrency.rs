@@ -181,3 +181,19 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
         );
     });
 }
+
+#[test]
+fn a_retried_change_of_versioning_waits_until_caches_have_expired() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, Limits::default()).await;
+        let (coordinator, other) = (&cluster.stores[0].coordinator, &cluster.stores[2]);
+        other.bucket(&cluster.bucket.name).await.unwrap();
+        let timeout = Duration::from_millis(coordinator.limits.control_cache_ms / 4);
+        let first = cluster.configure(Versioning::Enabled, None);
+        assert!(coordinator.env.timeout(timeout, first).await.is_err());
+
+        cluster.configure(Versioning::Enabled, None).await;
+        other.bucket(&cluster.bucket.name).await.unwrap();
+        assert!(other.buckets.versioning(&cluster.bucket).await.unwrap().is_some());
+    });
+}
