@@ -24,6 +24,7 @@ pub(super) const EXPIRING: &str = "expiring/";
 /// The client that manages buckets and verifies the result.
 pub(super) const OPERATOR: u32 = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+const SETUP_DEADLINE: Duration = Duration::from_secs(60);
 const CREATE_TRIES: usize = 5;
 
 /// Both buckets start without versioning, and with objects.
@@ -31,7 +32,7 @@ const CREATE_TRIES: usize = 5;
 pub(super) struct Buckets {
     /// Its versioning is enabled and suspended while clients run.
     pub(super) plain: BucketInfo,
-    /// It gets versioning and Object Lock as soon as clients run.
+    /// It gets versioning and Object Lock before clients run, or as soon as they do.
     pub(super) locked: BucketInfo,
 }
 
@@ -53,10 +54,13 @@ pub(super) fn keys(world: &World, bucket: &BucketInfo, epoch: u128) -> Vec<Spot>
 
 pub(super) async fn create(workload: &Workload) -> Buckets {
     let operator = Requester::new(OPERATOR, workload, Manners::Patient);
-    Buckets {
-        plain: create_with_objects(&operator, "plain").await,
-        locked: create_with_objects(&operator, "locked").await,
+    let plain = create_with_objects(&operator, "plain").await;
+    let locked = create_with_objects(&operator, "locked").await;
+    // Under faults, this can take most of a run.
+    if workload.world.dice.percent(80) {
+        enable_object_lock(&operator, &locked, SETUP_DEADLINE).await;
     }
+    Buckets { plain, locked }
 }
 
 async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
@@ -77,14 +81,7 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
          <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
          </Rule></LifecycleConfiguration>"
     );
-    set(
-        operator,
-        &bucket,
-        Setting::Lifecycle,
-        Some(rule),
-        Duration::from_secs(60),
-    )
-    .await;
+    set(operator, &bucket, Setting::Lifecycle, Some(rule), SETUP_DEADLINE).await;
 
     let epochs = 0..=world.shape.safety.as_millis() / world.shape.epoch.as_millis();
     let spots = epochs.flat_map(|epoch| keys(world, &bucket, epoch));
@@ -107,28 +104,35 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
 /// Changes the versioning state of both buckets until the faults end.
 pub(super) async fn change_versioning(workload: &Workload, buckets: &Buckets, until: Duration) {
     let (operator, world) = (Requester::new(OPERATOR, workload, Manners::Patient), &workload.world);
-    let change = async |bucket, versioning: Versioning| {
-        workload.log.set_versioning(bucket, None);
-        if set(&operator, bucket, Setting::Versioning, versioning.document(), until).await {
-            workload.log.set_versioning(bucket, Some(versioning));
-        }
-    };
     let lock = async {
-        change(&buckets.locked, Versioning::Enabled).await;
-        let document = ObjectLock::default().document();
-        if set(&operator, &buckets.locked, Setting::ObjectLock, Some(document), until).await {
-            workload.log.set_object_lock(&buckets.locked);
+        if !workload.log.has_object_lock(&buckets.locked) {
+            enable_object_lock(&operator, &buckets.locked, until).await;
         }
     };
     let alternate = async {
         world.dice.pause(world.shape.safety / 4).await;
         let states = [Versioning::Enabled, Versioning::Suspended].into_iter().cycle();
         for versioning in states.take_while(|_| world.dice.now() < until) {
-            change(&buckets.plain, versioning).await;
+            set_versioning(&operator, &buckets.plain, versioning, until).await;
             world.dice.pause(world.shape.safety / 2).await;
         }
     };
     tokio::join!(lock, alternate);
+}
+
+async fn set_versioning(operator: &Requester, bucket: &BucketInfo, versioning: Versioning, until: Duration) {
+    operator.log.set_versioning(bucket, None);
+    if set(operator, bucket, Setting::Versioning, versioning.document(), until).await {
+        operator.log.set_versioning(bucket, Some(versioning));
+    }
+}
+
+async fn enable_object_lock(operator: &Requester, bucket: &BucketInfo, until: Duration) {
+    set_versioning(operator, bucket, Versioning::Enabled, until).await;
+    let document = ObjectLock::default().document();
+    if set(operator, bucket, Setting::ObjectLock, Some(document), until).await {
+        operator.log.set_object_lock(bucket);
+    }
 }
 
 /// Retries a change of a setting until it is acknowledged or the time is up, and returns whether it was acknowledged.

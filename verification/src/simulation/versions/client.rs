@@ -22,6 +22,7 @@ pub(super) struct Client {
     requester: Requester,
     world: World,
     buckets: Buckets,
+    started: Duration,
 }
 
 impl Client {
@@ -30,6 +31,7 @@ impl Client {
             requester: Requester::new(number, workload, Manners::Hasty),
             world: workload.world.clone(),
             buckets: buckets.clone(),
+            started: workload.world.dice.now(),
         }
     }
 
@@ -46,9 +48,10 @@ impl Client {
     async fn act(&self) -> Outcome {
         let (world, dice, requester) = (&self.world, &self.world.dice, &self.requester);
         let (at, bucket) = (dice.below(world.cluster.len()), *dice.pick(&self.buckets.all()));
+        let latest = (dice.now() - self.started).as_millis() / world.shape.epoch.as_millis();
         let epoch = match dice.percent(85) {
-            true => world.epoch(),
-            false => dice.between(0, u64::try_from(world.epoch()).unwrap_or(0)).into(),
+            true => latest,
+            false => dice.between(0, u64::try_from(latest).unwrap_or(0)).into(),
         };
         let spots = buckets::keys(world, bucket, epoch);
         let (spot, has_lock) = (dice.pick(&spots), bucket.id == self.buckets.locked.id);
