@@ -83,13 +83,15 @@ impl Replica {
         let Some(adopted) = self.gate(epoch, Some(gate_key))?.value.adopted::<NodeRules>(carried) else {
             return Ok(());
         };
-        let gate = RowRequest::WriteBack(Accepted {
+        let gate = Accepted {
             ballot: adopted.ballot,
             op: GATE_OP,
             base: None,
             content: Content::Value(Row::Gate(adopted.gate)),
-        });
-        Box::pin(self.row(at, gate_key, None, &gate)).await.map(drop)
+        };
+        // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates are
+        // never purged, so they can be copied regardless. The caller reads the gate again and waits until it is durable.
+        Box::pin(self.copy(at, gate_key, &gate)).await.map(drop)
     }
 
     fn scan_key(
