@@ -161,6 +161,16 @@ impl Verifier<'_> {
         self.world
             .tally
             .add("versions: a version expired after the faults", expired);
+        for pair in after.windows(2).filter(|pair| pair[0].0.name() == pair[1].0.name()) {
+            let (spot, id) = &pair[1];
+            let found = self.operator.get(self.node(), spot, Some(*id)).await;
+            if !matches!(&found, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
+                self.complain(&format!(
+                    "a noncurrent version of {} did not expire: {found:?}",
+                    spot.key
+                ));
+            }
+        }
     }
 
     /// Deletes this percentage of the versions. All retention periods have expired.
