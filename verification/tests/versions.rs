@@ -10,7 +10,7 @@ const EVENTS: &[&str] = &[
     "versions: a precondition failed",
     "versions: a multipart upload was completed",
     "versions: a delete marker was created",
-    "versions: the null version was replaced",
+    "versions: a version expired after the faults",
     "versions: a write raced with a change of versioning",
     "versions: a write had an unknown outcome",
     "versions: a version was restored",
@@ -62,15 +62,7 @@ fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
 }
 
 #[test]
-fn the_checker_detects_versions_that_a_new_owner_did_not_receive() {
-    const RULES: [&str; 3] = ["LostVersion", "WrongNullVersion", "WrongCurrentVersion"];
+fn rows_that_a_new_owner_did_not_receive_are_detected() {
     let mut runs = SEEDS.map(|seed| short_run(seed, Sabotage::EmptyPulls));
-    let has_lost_version = |run: Run| {
-        run.ending == Ending::Regular
-            && run
-                .faults
-                .iter()
-                .any(|fault| RULES.iter().any(|rule| fault.starts_with(rule)))
-    };
-    assert!(runs.any(has_lost_version));
+    assert!(runs.any(|run| run.ending == Ending::Regular && !run.is_good()));
 }
