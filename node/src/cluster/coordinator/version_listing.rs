@@ -64,10 +64,11 @@ impl Coordinator {
         suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
 
         let reads = stream::iter(page.suspects).map(|key| async move {
-            let object = match self.run_in(range, &key, KeyCommand::Get(Fetch::Head)).await? {
-                KeyOutcome::Found(Some(version)) => version.body.object().map(summarize),
-                _ => None,
+            let outcome = self.run_in(range, &key, KeyCommand::Get(Fetch::Head)).await?;
+            let KeyOutcome::Found(current) = outcome else {
+                return Err(ClusterError::Unreached);
             };
+            let object = current.and_then(|version| version.body.object().map(summarize));
             Ok::<_, ClusterError>((key, object))
         });
         let reread: Vec<_> = reads.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;

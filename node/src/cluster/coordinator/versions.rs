@@ -248,15 +248,15 @@ impl Driver<'_> {
             return self.operation.on(Input::View(self.place.sets.clone()));
         }
         let is_reply = self.trouble.note(round, node, &answer);
-        match answer {
-            Answer::Key { response, .. } if is_reply => {
-                if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
-                    self.coordinator.observe(reply);
-                }
-                self.operation.on(Input::Response(round, node, response))
+        if is_reply && let Answer::Key { response, .. } = answer {
+            if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
+                self.coordinator.observe(reply);
             }
-            _ if self.trouble.is_over(&self.place.sets) => self.operation.on(Input::Deadline),
-            _ => Step::Wait,
+            self.operation.on(Input::Response(round, node, response))
+        } else if self.trouble.is_over(&self.place.sets) {
+            self.operation.on(Input::Deadline)
+        } else {
+            Step::Wait
         }
     }
 

@@ -17,7 +17,7 @@ use crate::env::seeded::NodeRules;
 use crate::store::cause::ChangeCause;
 use crate::store::support::CoordinatorExt;
 use crate::store::versions::convert::{delete_marker, is_delete_marker, stored_change};
-use crate::store::versions::unexpected;
+use crate::store::versions::{rejection, unexpected};
 
 impl Objects {
     /// Changes headers of the version `id`, which held `object` when it was read. Returns `None` if the change's condition fails.
@@ -47,7 +47,16 @@ impl Objects {
                 }
                 KeyOutcome::PreconditionFailed(_) => Ok(None),
                 KeyOutcome::NoSuchVersion => Err(at.missing()),
-                _ => Err(unexpected()),
+                KeyOutcome::Written(_)
+                | KeyOutcome::Found(_)
+                | KeyOutcome::Listed(_)
+                | KeyOutcome::Deleted(_)
+                | KeyOutcome::Amended(_)
+                | KeyOutcome::Completed
+                | KeyOutcome::Denied(_)
+                | KeyOutcome::Gated
+                | KeyOutcome::Unknown
+                | KeyOutcome::Unavailable => Err(unexpected()),
             };
         };
         event.made(stamp);
@@ -106,10 +115,10 @@ impl Objects {
         let (outcome, stamp) = changed?;
         if outcome != KeyOutcome::Completed {
             event.not_made();
-            return Err(match outcome {
-                KeyOutcome::Denied(_) => StoreError::ObjectLocked,
-                KeyOutcome::NoSuchVersion => at.missing(),
-                _ => unexpected(),
+            return Err(if outcome == KeyOutcome::NoSuchVersion {
+                at.missing()
+            } else {
+                rejection(&outcome)
             });
         }
         event.made(stamp);

@@ -20,7 +20,7 @@ use crate::store::commit::{Commit, CommitMode, Committed};
 use crate::store::ids::conditional_op;
 use crate::store::support::CoordinatorExt;
 use crate::store::versions::convert::{client_id, is_delete_marker, stored_bypass, stored_id};
-use crate::store::versions::unexpected;
+use crate::store::versions::rejection;
 
 /// How often the deletion of a version is tried while concurrent changes leave its outcome unknown.
 const DELETE_TRIES: usize = 3;
@@ -176,18 +176,18 @@ impl Objects {
                 result => break result?,
             }
         };
-        match &outcome {
-            KeyOutcome::Deleted(removed) if removed.is_some() || tries > 1 => event.made(stamp),
-            _ => event.not_made(),
+        if matches!(&outcome, KeyOutcome::Deleted(removed) if removed.is_some() || tries > 1) {
+            event.made(stamp);
+        } else {
+            event.not_made();
         }
-        match outcome {
-            KeyOutcome::Deleted(removed) => {
-                self.versions.reconcile_later(bucket, key).await;
-                Ok(Removed::Version(removed))
-            }
-            KeyOutcome::PreconditionFailed(version) => Ok(Removed::Refused(version)),
-            KeyOutcome::Denied(_) => Err(StoreError::ObjectLocked),
-            _ => Err(unexpected()),
+        if let KeyOutcome::Deleted(removed) = outcome {
+            self.versions.reconcile_later(bucket, key).await;
+            Ok(Removed::Version(removed))
+        } else if let KeyOutcome::PreconditionFailed(version) = outcome {
+            Ok(Removed::Refused(version))
+        } else {
+            Err(rejection(&outcome))
         }
     }
 }

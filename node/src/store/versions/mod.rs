@@ -168,6 +168,15 @@ pub(super) fn target(bucket: &BucketInfo, key: &ObjectKey, state: VersionedBucke
     KeyTarget { key, gate }
 }
 
+/// The error for a deletion or a lock change that did not succeed.
+pub(super) fn rejection(outcome: &KeyOutcome) -> StoreError {
+    if matches!(outcome, KeyOutcome::Denied(_)) {
+        StoreError::ObjectLocked
+    } else {
+        unexpected()
+    }
+}
+
 /// The error for an outcome that the command cannot have.
 pub(super) fn unexpected() -> StoreError {
     StoreError::Internal("a versioned operation ended with the outcome of another command".to_owned())
