@@ -21,6 +21,7 @@ use crate::http::fault::{Code, DELETE_MARKER, Fault};
 use crate::http::{clock, headers};
 use crate::object::version::{VERSION_ID, VersionId};
 use crate::object::{ObjectInfo, ObjectKey};
+use crate::settings::versioning::Versioning;
 use crate::settings::{Setting, Settings};
 use crate::store::ObjectStore;
 use crate::store::scan::UploadId;
@@ -75,6 +76,10 @@ impl<'c> Gate<'c> {
         if delegation.is_some_and(|delegation| delegation.bucket != bucket.id) {
             let message = "The access key was created for another bucket and can use only that bucket.";
             return Err(Fault::with(Code::AccessDenied, message));
+        }
+        // Released versions ignore an empty ID. With versioning, that would address the wrong version.
+        if call.query.get("versionId") == Some("") && settings.versioning() != Versioning::Unversioned {
+            return Err(Fault::argument("versionId", "", "The version ID must not be empty."));
         }
         let mut gate = Gate {
             call,

@@ -1,5 +1,7 @@
 //! Buckets: list, create, head, delete, and where they are.
 
+use std::ops::Bound;
+
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, LOCATION};
 
@@ -20,6 +22,7 @@ use crate::s3::call::Call;
 use crate::s3::door::Door;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::scan::BucketScan;
+use crate::store::versions::{VersionBound, VersionScan};
 use crate::store::{ObjectStore, Rest};
 use crate::tags::{TAG, Tags};
 
@@ -156,7 +159,22 @@ async fn again<S: ObjectStore>(
     if let Some(list) = acl::named(&call.headers)? {
         acl::check(door, gate.rules(), &gate.bucket.owner, &list).await?;
     }
+    // A retry completes an interrupted creation, but Object Lock is irreversible for a bucket that is in use.
+    if settings.contains_key(&Setting::ObjectLock) && !is_empty(&door.store, &gate.bucket).await? {
+        let message = "The bucket already exists without Object Lock. Use PutObjectLockConfiguration to enable it.";
+        return Err(Fault::with(Code::BucketAlreadyOwnedByYou, message));
+    }
     Ok(gate.bucket)
+}
+
+async fn is_empty<S: ObjectStore>(store: &S, bucket: &BucketInfo) -> Result<bool, StoreError> {
+    let scan = VersionScan {
+        prefix: String::new(),
+        from: VersionBound::Key(Bound::Unbounded),
+        limit: 1,
+    };
+    let page = store.scan_versions(bucket, scan).await?;
+    Ok(page.entries.is_empty() && page.resume.is_none())
 }
 
 /// What the headers set for a new bucket: its access control list, and whether lists count.

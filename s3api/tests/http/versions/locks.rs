@@ -89,6 +89,15 @@ async fn the_configuration_is_validated_and_survives_recreating_the_bucket() {
 }
 
 #[tokio::test]
+async fn recreating_a_bucket_that_has_objects_does_not_enable_object_lock() {
+    let server = Server::start().await;
+    server.put("/bucket/key", "text").await.expect(200, "");
+    let response = create_bucket().send(&server).await;
+    response.expect(409, "BucketAlreadyOwnedByYou");
+    assert_eq!(server.get("/bucket?versioning").await.element("Status"), None);
+}
+
+#[tokio::test]
 async fn invalid_locks_are_rejected() {
     let server = with_object_lock().await;
     server.put("/bucket/key", "text").await.expect(200, "");

@@ -66,6 +66,16 @@ async fn versioning_is_configured_and_suspension_writes_null_versions() {
 }
 
 #[tokio::test]
+async fn an_empty_version_id_is_rejected() {
+    let (server, _, new) = versioned().await;
+    for method in ["GET", "DELETE"] {
+        let response = Call::new(method, "/bucket/key?versionId=").send(&server).await;
+        response.expect(400, "InvalidArgument");
+    }
+    assert_eq!(id(&server.get("/bucket/key").await), new);
+}
+
+#[tokio::test]
 async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
     let (server, old, new) = versioned().await;
     let deleted = server.delete("/bucket/key").await;
