@@ -269,7 +269,15 @@ impl Driver<'_> {
             KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
             KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(ClusterError::Unreached)),
-            outcome => Ok(outcome),
+            outcome @ (KeyOutcome::Written(_)
+            | KeyOutcome::PreconditionFailed(_)
+            | KeyOutcome::Found(_)
+            | KeyOutcome::Listed(_)
+            | KeyOutcome::Deleted(_)
+            | KeyOutcome::Amended(_)
+            | KeyOutcome::Completed
+            | KeyOutcome::Denied(_)
+            | KeyOutcome::NoSuchVersion) => Ok(outcome),
         };
         KeyResult {
             outcome,

@@ -9,10 +9,12 @@ use crate::cluster::wire::object_row;
 
 /// The version in a row. An object that is not stored as a version is from before versioning was enabled.
 pub(crate) fn version_of(row: Row) -> Option<Version<Object>> {
-    match row {
-        Row::Version(version) => Some(version),
-        Row::Object(object) => Some(Version::legacy(object)),
-        other => other.object().cloned().map(Version::legacy),
+    if let Row::Version(version) = row {
+        Some(version)
+    } else if let Row::Object(object) = row {
+        Some(Version::legacy(object))
+    } else {
+        row.object().cloned().map(Version::legacy)
     }
 }
 

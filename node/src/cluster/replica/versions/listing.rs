@@ -25,6 +25,9 @@ use crate::tags::table::DISAGREEMENTS;
 /// Encodes the lowest row key of a table that belongs to an object key or a later one.
 type Table = fn(BucketId, &[u8]) -> RowKey;
 
+/// Keys with a disagreement mark, and the first key that was not examined.
+type MarkedKeys = (Vec<RowKey>, Option<RowKey>);
+
 /// The length of the table's letter and the bucket's ID, which precede the object key in current rows and null versions.
 const TABLE_PREFIX_BYTES: usize = 17;
 
@@ -175,12 +178,8 @@ impl Replica {
         self.cells.scan_as(epoch, &from, to.as_deref(), limit, max_bytes)
     }
 
-    /// The marked keys of a range, and the first key that was not examined.
-    fn scan_marks(
-        &self,
-        epoch: PartitionEpoch,
-        range: &KeyRange,
-    ) -> Result<Versioned<(Vec<RowKey>, Option<RowKey>)>, CellsError> {
+    /// The marked keys of a range.
+    fn scan_marks(&self, epoch: PartitionEpoch, range: &KeyRange) -> Result<Versioned<MarkedKeys>, CellsError> {
         /// Each marked key takes the coordinator several round trips.
         const MARKS_MAX: usize = 128;
         let mark = |key: &[u8]| physical(DISAGREEMENTS, epoch, &[&range.bucket.0[..], key].concat());
