@@ -74,6 +74,11 @@ pub fn blocks_public_access(bucket: &BucketInfo, settings: &Settings) -> bool {
     settings.rules(bucket).block.restrict_buckets
 }
 
+/// Whether the public access block rejects new public ACLs.
+pub fn rejects_public_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
+    settings.rules(bucket).block.block_acls
+}
+
 /// Whether public ACLs of the bucket and its objects take effect.
 pub fn honors_public_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
     let rules = settings.rules(bucket);

@@ -3,6 +3,7 @@
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{ObjectInfo, hex};
+use trellis_s3api::settings::exposure::{has_public_acl, rejects_public_acls};
 use trellis_s3api::store::Origin;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Body, Object};
@@ -34,11 +35,17 @@ impl Objects {
             condition.holds(Some(&info.etag))?;
             return Ok(info);
         };
+        let metadata = attributes::to_metadata(&object.headers);
+        if has_public_acl(&metadata) && rejects_public_acls(bucket, &*self.buckets.settings_of(bucket).await?) {
+            let message =
+                "The earlier version has a public ACL, which BlockPublicAcls rejects. Make that version private";
+            return Err(StoreError::InvalidRequest(message.to_owned()));
+        }
 
         let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
         let annotations = CopiedAnnotations {
             source: BucketIndex::of(bucket).annotations(key, object.version),
-            metadata: &attributes::to_metadata(&object.headers),
+            metadata: &metadata,
             checksum: None,
             other_bytes: 0,
         };

@@ -10,6 +10,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::lock::Mode;
 use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::exposure::block_public_access;
 use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_s3api::store::{ObjectStore, PutObject};
@@ -307,6 +308,24 @@ fn failed_key_is_reported_and_does_not_stop_the_others() {
         );
         assert_eq!(cluster.get("a").await.unwrap(), b"new");
         assert_eq!(cluster.get("b").await.unwrap(), b"old");
+    });
+}
+
+#[test]
+fn public_version_is_not_restored_while_public_acls_are_blocked() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        let mut public = Metadata::default();
+        public.beside.insert("x-amz-acl".to_owned(), "public-read".to_owned());
+        cluster.put_body("a", public, Body::from_bytes("old")).await;
+        let request = cluster.restore_point().await;
+        cluster.put("a", b"new").await.unwrap();
+        let block = cluster.stores[2].change_settings(&cluster.origin, &cluster.bucket, block_public_access(true));
+        block.await.unwrap();
+
+        let restored = cluster.restore_all(&request).await;
+        assert!(restored.failures[0].message.contains("BlockPublicAcls"), "{restored:?}");
+        assert_eq!(cluster.get("a").await.unwrap(), b"new");
     });
 }
 
