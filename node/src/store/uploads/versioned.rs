@@ -3,6 +3,7 @@
 //! All tries to complete an upload must create one version. Each try therefore decides the earlier attempts in the upload's
 //! [attempt log](trellis_spec::version::attempts) first, and appends to the log only if no other try has done so since.
 
+use futures_util::future::try_join;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -13,7 +14,7 @@ use trellis_spec::row::{self, Address, Completion, Row};
 use trellis_spec::version::VersionId;
 
 use super::{Outlived, Uploads};
-use crate::cluster::{Contention, Examined, LogUse, Target};
+use crate::cluster::{Contention, Examined, KeyCommand, LogUse, Target};
 use crate::store::cause::ChangeCause;
 use crate::store::commit::version::{Added, VersionCommit};
 use crate::store::index::BucketIndex;
@@ -37,7 +38,11 @@ impl Uploads {
         condition: &WriteCondition,
     ) -> Result<Added, StoreError> {
         let object = completion.object.version;
-        let log = match self.earlier_tries(bucket, key, object).await? {
+        // A later try acknowledges any attempt that it finds stored, even a rejected one. Reading the current version
+        // advances this node's clock, so that no attempt is older than a version that was acknowledged before this try.
+        let current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
+        let (earlier, _) = try_join(self.earlier_tries(bucket, key, object), current).await?;
+        let log = match earlier {
             Earlier::Stored(id) => return Ok(Added::Version(id)),
             Earlier::Void(log) => log,
         };
