@@ -10,12 +10,14 @@ use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, BucketState, Placement, Row};
+use trellis_spec::version::attempts::must_read_log;
 
 use crate::cluster::blocks::keeper::KeeperError;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::operations::ClusterError;
 use crate::cluster::coordinator::place::Target;
 use crate::cluster::replica::Replica;
+use crate::env::seeded::NodeRules;
 
 /// References looked at at a time.
 const STEP: usize = 500;
@@ -92,6 +94,7 @@ pub(crate) async fn is_named(coordinator: &Coordinator, reference: &BlockReferen
         Ok(found) => {
             let live = found.accepted.as_ref().and_then(|held| held.content.live());
             live.is_some_and(|row| row.names(reference.version))
+                || (must_read_log::<NodeRules>(found.gate) && is_restored(coordinator, reference).await)
         }
         // What is not on a majority cannot be brought there, for somebody wants to delete the bucket. They may give
         // up.
@@ -99,6 +102,16 @@ pub(crate) async fn is_named(coordinator: &Coordinator, reference: &BlockReferen
         // Nothing is called whole on a guess.
         Err(_) => true,
     }
+}
+
+/// Whether a restored version may share the blocks of an object from before versioning, whose own row is gone.
+async fn is_restored(coordinator: &Coordinator, reference: &BlockReference) -> bool {
+    let Some(key) = reference.owner.versioned_key() else {
+        return false;
+    };
+    let log = Target::of(key.attempt_log(reference.version));
+    let found = coordinator.read(&log, Fetch::Head).await;
+    !found.is_ok_and(|found| found.live().is_none())
 }
 
 async fn is_bucket_gone(coordinator: &Coordinator, object: &Address) -> bool {
