@@ -50,8 +50,8 @@ fn tagging_succeeds_while_the_object_is_overwritten_continuously() {
                 while !is_done.get() {
                     round += 1;
                     cluster.put("object", &round.to_be_bytes()).await.unwrap();
-                    // The client's turnaround. Without it, the initial quorum read can starve.
-                    cluster.sleep(Duration::from_millis((round % 5).into())).await;
+                    // The client's turnaround. Without a pause after every PUT, a quorum read can starve.
+                    cluster.sleep(Duration::from_millis((1 + round % 5).into())).await;
                 }
                 round.to_be_bytes()
             };
