@@ -150,7 +150,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Applies the batch that stores these rows, together with what is derived from them.
+    /// Applies the batch that stores these rows, and updates the stamp ceiling and the counters in the same batch.
     fn commit(
         &mut self,
         epoch: PartitionEpoch,

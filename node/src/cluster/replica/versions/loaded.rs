@@ -168,7 +168,7 @@ impl<'a> LoadedKey<'a> {
         Ok(found.value.bound.and_then(|bound| stamped_id(&bound)?.stamp()))
     }
 
-    /// Copies of loaded rows, from which [`LoadedKey::changes`] later derives what was replaced.
+    /// Copies the loaded rows, so that [`LoadedKey::changes`] can report their previous values.
     pub(super) fn save(&self, rows: impl IntoIterator<Item = RowId>) -> BTreeMap<RowId, Cell<Row>> {
         rows.into_iter().map(|row| (row, self.stored_form(row))).collect()
     }
