@@ -321,6 +321,54 @@ flaws! {
     SuspendedWriteAdmitted,
     /// The null version is locked only after every replica has adopted the gate and holds the same null version.
     NullVersionLockedOnQuorum,
+    /// A process never issues the same dot twice.
+    DotReused,
+    /// A write whose dot is in the replica's vector is not applied again.
+    DotAppliedTwice,
+    /// A replica records the dots that are replaced before they arrive.
+    EarlyDotNotRecorded,
+    /// An offered value carries the dots that it replaces.
+    OfferOmitsReplacedDots,
+    /// A read omits a value that a replica has replaced only after it has offered the replacement to a quorum.
+    ReplacementNotOffered,
+    /// If a replica declines an offered value, the read adds the values that the replica has instead.
+    ReplacingValueIgnored,
+    /// A quorum that has all offered values ends a read only if the offer was based on the responses of a quorum.
+    UninformedOfferEndsRead,
+    /// A poll is registered with a majority of the replicas, not with one less.
+    PollBelowQuorum,
+    /// A poll reports an item that no longer has one of the token's values, even if nothing has taken its place.
+    PollIgnoresPurgedValue,
+    /// A marker covers the dots that all responding replicas have received, not those that any of them has.
+    MarkerOfAnyReplica,
+    /// A marker covers the dots that had arrived before every page was read, not before any page.
+    MarkerOfAnyPage,
+    /// A token lists the dots that were returned, and does not cover earlier dots of the same process.
+    TokenCoversEarlierDots,
+    /// An item's tombstones are purged only after a read has found them on a quorum.
+    PurgedWithoutQuorum,
+    /// The vector keeps the dots of a purged item.
+    VectorPurgedWithItem,
+    /// A replica accepts a dot again if its value row exists but its entry was lost.
+    LostValueTakenForReplaced,
+    /// The source of a sync reports the values that it has lost, so that they are not taken for replaced.
+    LostValueNotReported,
+    /// The vector and the item's rows are committed in one transaction.
+    VectorCommittedAlone,
+    /// A batch of item changes is durable before the replica responds, or announces that it is synced.
+    BatchNotDurable,
+    /// A source's vector does not apply to an item before that item is imported from that source.
+    SourceVectorAppliesEarly,
+    /// A source's vector applies to an item as soon as that item is imported, not only after the last page.
+    SourceVectorAppliesLate,
+    /// A sync copies the source's vector, not only its rows.
+    SourceVectorNotMerged,
+    /// A sync copies the early dots of each item.
+    EarlyDotsNotExported,
+    /// An early dot stays in its item when its write arrives, because a sync may hold an older vector.
+    EarlyDotDroppedOnArrival,
+    /// A sync starts a source again if that source has pruned early dots since it sent its vector.
+    SyncIgnoresGeneration,
 }
 
 /// Which guards are left out.

@@ -25,6 +25,7 @@
 //! | [`events`] | Ordering of event notifications | C14 |
 //! | [`usage`] | Bucket usage | `usage` |
 //! | [`version`] | Object versioning and Object Lock | V1 to V7 |
+//! | [`causal`] | Replication of K2V items | K1 to K5 |
 //! | [`digest`] | Anti-entropy | |
 //!
 //! # Fault model
@@ -39,6 +40,7 @@
 extern crate alloc;
 
 pub mod block;
+pub mod causal;
 pub mod digest;
 pub mod events;
 pub mod flaw;

@@ -1,0 +1,168 @@
+//! The replica's side of the protocol.
+
+use alloc::vec::Vec;
+use core::slice;
+
+use super::item::{Item, ItemChange, ItemRows, Value};
+use super::merge::Merge;
+use super::message::{Rejection, Request, Response};
+use super::sync::SyncState;
+use super::vector::VersionVector;
+use crate::flaw::{Flaw, Rules};
+use crate::gate::Gate;
+
+/// The number of concurrent values beyond which a write cannot grow an item. Offers and syncs are exempt, because replicas
+/// that accepted different writes must still be able to merge.
+pub const ITEM_VALUES_MAX: usize = 1_000;
+/// The same limit for the dots that an item's values replace, and for its early dots. It bounds the effect of forged tokens.
+pub const ITEM_DOTS_MAX: usize = 20_000;
+
+/// The state that all items of a partition share on one replica. `K` is the key of an item.
+///
+/// The driver holds the partition's lock from loading the rows for a method until it has [committed](Self::commit) the batch.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Replica<K> {
+    pub(super) vector: VersionVector,
+    pub(super) generation: u64,
+    /// Not durable: a restart abandons the sync.
+    pub(super) sync: SyncState<K>,
+}
+
+/// Changes that must become durable atomically, and before any response that depends on them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch<K, B> {
+    /// The changes of item rows and value rows.
+    pub items: Vec<(K, ItemChange<B>)>,
+    /// The dots to add to the partition's vector.
+    pub received: VersionVector,
+    /// The partition's new generation, if it changes.
+    pub generation: Option<u64>,
+}
+
+impl<K, B> Default for Batch<K, B> {
+    fn default() -> Self {
+        Batch {
+            items: Vec::new(),
+            received: VersionVector::default(),
+            generation: None,
+        }
+    }
+}
+
+impl<K, B> Batch<K, B> {
+    /// Whether there is nothing to write.
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.received.is_empty() && self.generation.is_none()
+    }
+}
+
+impl<K> Default for Replica<K> {
+    fn default() -> Self {
+        Replica::new(VersionVector::default(), 0)
+    }
+}
+
+impl<K> Replica<K> {
+    /// Restores a replica from its durable state.
+    pub fn new(vector: VersionVector, generation: u64) -> Self {
+        Replica {
+            vector,
+            generation,
+            sync: SyncState::default(),
+        }
+    }
+
+    /// The dots that have arrived. One that has no row on this replica was replaced or purged.
+    pub fn vector(&self) -> &VersionVector {
+        &self.vector
+    }
+
+    /// A counter that increases whenever early dots are [pruned](Self::prune).
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Updates the state in memory for a batch that the driver has written.
+    pub fn commit<B, R: Rules>(&mut self, batch: &Batch<K, B>) {
+        self.vector.merge(&batch.received);
+        self.generation = batch.generation.unwrap_or(self.generation);
+        if R::lacks(Flaw::VectorPurgedWithItem) && batch.items.iter().any(|(_, change)| change.item.is_empty()) {
+            self.vector = VersionVector::default();
+        }
+    }
+}
+
+impl<K: Ord + Clone> Replica<K> {
+    /// Serves a request that epoch fencing has admitted. `rows` must include the content that the request
+    /// [needs](Request::needs_bytes).
+    pub fn serve<B: Clone, R: Rules>(
+        &self,
+        key: &K,
+        rows: &ItemRows<B>,
+        gate: Gate,
+        request: &Request<B>,
+    ) -> (Response<B>, Batch<K, B>) {
+        let reject = |rejection| (Response::Rejected(rejection), Batch::default());
+        let (values, gone) = match request {
+            Request::Read(_) => return (Response::Values(rows.to_values()), Batch::default()),
+            Request::Write(value) => (slice::from_ref(value), &[][..]),
+            Request::Offer(offer) | Request::Watch(_, offer) => (&offer.values[..], &offer.gone[..]),
+        };
+        if gate == Gate::Closed && values.iter().any(Value::is_live) {
+            return reject(Rejection::Gated);
+        }
+        if !values.iter().all(Value::is_complete) {
+            return reject(Rejection::Incomplete);
+        }
+        let mut batch = Batch::default();
+        let mut merge = Merge::<B, R>::new(rows, &self.vector, self.sync.imported::<R>(key), &mut batch.received);
+        values.iter().for_each(|value| merge.apply(value));
+        merge.cover(gone);
+        let change = merge.finish();
+        let item = change.as_ref().map_or(&rows.item, |change| &change.item);
+        let response = match request {
+            Request::Write(_) if exceeds_limits(&rows.item, item) => return reject(Rejection::ItemFull),
+            Request::Write(_) => Response::Written,
+            Request::Watch(token, _) if !token.is_outdated_by::<R>(item.entries.keys().copied()) => Response::Watching,
+            Request::Read(_) | Request::Offer(_) | Request::Watch(..) => {
+                let after = ItemRows {
+                    item: item.clone(),
+                    values: rows.values.clone(),
+                };
+                Response::Values(after.to_values())
+            }
+        };
+        batch.items.extend(change.map(|change| (key.clone(), change)));
+        (response, batch)
+    }
+
+    /// Removes the early dots of an item that the vector has since received.
+    ///
+    /// This restarts every sync that is reading from this replica, so the driver should postpone it during one.
+    pub fn prune<B>(&self, key: &K, item: &Item) -> Batch<K, B> {
+        let mut pruned = item.clone();
+        pruned.early.retain(|dot| !self.vector.contains(*dot));
+        if pruned == *item {
+            return Batch::default();
+        }
+        let change = ItemChange {
+            item: pruned,
+            put: Default::default(),
+            delete: Vec::new(),
+        };
+        Batch {
+            items: alloc::vec![(key.clone(), change)],
+            received: VersionVector::default(),
+            generation: Some(self.generation + 1),
+        }
+    }
+}
+
+/// Whether a write grows an item beyond a limit. A write that shrinks an oversized item is allowed.
+fn exceeds_limits(before: &Item, after: &Item) -> bool {
+    let grows_beyond = |limit: usize, size: fn(&Item) -> usize| size(after) > limit.max(size(before));
+    let replaced = |item: &Item| item.entries.values().map(|entry| entry.replaces.len()).sum();
+    grows_beyond(ITEM_VALUES_MAX, |item| item.entries.len())
+        || grows_beyond(ITEM_DOTS_MAX, replaced)
+        || grows_beyond(ITEM_DOTS_MAX, |item| item.early.len())
+}

@@ -1,0 +1,237 @@
+//! Copying a partition from other replicas, for a layout transition or for anti-entropy.
+//!
+//! A replica requests each source's vector, and then its rows, page by page. Joining a row applies the source's values, and
+//! removes the values that are in the source's vector but not in its row. From that moment the source's vector applies to
+//! that row. After the last page it is merged into the replica's own vector.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::item::{ItemRows, Value};
+use super::merge::Merge;
+use super::replica::{Batch, Replica};
+use super::vector::{Dot, VersionVector};
+use crate::flaw::{Flaw, Rules};
+use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+
+/// A request to a source. The source adopts the request's view before it responds.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Pull<K> {
+    /// Requests the [`Summary`].
+    Summary,
+    /// Requests the [`SourcePage`] that starts at this key, or at the first key.
+    Page(Option<K>),
+}
+
+/// The partition-wide state of a source.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Summary {
+    vector: VersionVector,
+    generation: u64,
+}
+
+/// An item as a source [exports](ItemRows::export) it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SourceRow<B> {
+    values: Vec<Value<B>>,
+    early: Vec<Dot>,
+    lost: BTreeSet<Dot>,
+}
+
+/// Consecutive items of a source.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Ord + Deserialize<'de>, B: Deserialize<'de>"))]
+pub struct SourcePage<K, B> {
+    /// Every key in the page's range that has an item row *or a value row*.
+    pub rows: BTreeMap<K, SourceRow<B>>,
+    /// The exclusive end of the range, or `None` if this is the last page.
+    pub bound: Option<K>,
+    /// The source's generation after it read the rows.
+    pub generation: u64,
+}
+
+/// The next action of a sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SyncStep<K> {
+    /// Wait for other sources.
+    Wait,
+    /// Send this request to the source that just responded, and pass the ID back with the response.
+    Send(u64, Pull<K>),
+    /// A quorum of the sources is imported. The sync is complete once all of its batches are durable.
+    Done,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct SyncState<K> {
+    sets: ReplicaSets,
+    sources: BTreeMap<NodeId, Source<K>>,
+    last_id: u64,
+}
+
+/// The progress with one source, and the ID of the request that it has to answer. Each request has its own ID, so that a
+/// page is never combined with a vector that was read after it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Source<K> {
+    Starting(u64),
+    /// The items below the key are imported.
+    Importing(u64, Summary, Option<K>),
+    Finished,
+}
+
+impl<K> Default for SyncState<K> {
+    fn default() -> Self {
+        SyncState {
+            sets: ReplicaSets::default(),
+            sources: BTreeMap::new(),
+            last_id: 0,
+        }
+    }
+}
+
+impl<K: Ord + Clone> SyncState<K> {
+    /// The vectors of the unfinished sources from which this item was imported.
+    pub(super) fn imported<R: Rules>(&self, key: &K) -> Vec<&VersionVector> {
+        let mut vectors = Vec::new();
+        for source in self.sources.values() {
+            if let Source::Importing(_, summary, cursor) = source {
+                let is_imported = cursor.as_ref().is_some_and(|cursor| key < cursor);
+                if (is_imported && !R::lacks(Flaw::SourceVectorAppliesLate)) || R::lacks(Flaw::SourceVectorAppliesEarly)
+                {
+                    vectors.push(&summary.vector);
+                }
+            }
+        }
+        vectors
+    }
+
+    /// Requests the next page from a source, or its summary if there is no `progress`.
+    fn request(&mut self, from: NodeId, progress: Option<(Summary, Option<K>)>) -> SyncStep<K> {
+        self.last_id += 1;
+        let id = self.last_id;
+        let (source, pull) = match progress {
+            None => (Source::Starting(id), Pull::Summary),
+            Some((summary, cursor)) => (Source::Importing(id, summary, cursor.clone()), Pull::Page(cursor)),
+        };
+        self.sources.insert(from, source);
+        SyncStep::Send(id, pull)
+    }
+
+    fn finish<R: Rules>(&mut self, from: NodeId) -> SyncStep<K> {
+        self.sources.insert(from, Source::Finished);
+        let vote = |node| match self.sources.get(&node) {
+            Some(Source::Finished) => Vote::Yes,
+            Some(Source::Starting(_) | Source::Importing(..)) | None => Vote::Open,
+        };
+        let missing = usize::from(R::lacks(Flaw::SyncFromOne));
+        if self.sets.verdict_short_of(missing, vote) != Verdict::Reached {
+            return SyncStep::Wait;
+        }
+        self.sources.clear();
+        SyncStep::Done
+    }
+}
+
+impl<B: Clone> ItemRows<B> {
+    /// Returns the item for a [`SourcePage`]. The content of all values must be loaded.
+    ///
+    /// A value whose entry or content is missing is reported as lost, so that the receiver does not take it for replaced.
+    pub fn export<R: Rules>(&self) -> SourceRow<B> {
+        let (values, incomplete): (Vec<_>, Vec<_>) = self.to_values().into_iter().partition(Value::is_complete);
+        let mut lost = self.lost();
+        lost.extend(incomplete.iter().map(|value| value.dot));
+        if R::lacks(Flaw::LostValueNotReported) {
+            lost.clear();
+        }
+        let early = self.item.early.iter().copied();
+        SourceRow {
+            values,
+            early: early.filter(|_| !R::lacks(Flaw::EarlyDotsNotExported)).collect(),
+            lost,
+        }
+    }
+}
+
+impl<K: Ord + Clone> Replica<K> {
+    /// Responds to [`Pull::Summary`].
+    pub fn summary(&self) -> Summary {
+        Summary {
+            vector: self.vector.clone(),
+            generation: self.generation,
+        }
+    }
+
+    /// Starts a sync, abandoning any other, and returns the ID under which to send [`Pull::Summary`] to all sources.
+    ///
+    /// A new owner passes [`Sources::pulled_sets`](crate::layout::Sources::pulled_sets), and starts again when its view
+    /// advances. Anti-entropy passes a set of one replica.
+    pub fn start_sync(&mut self, sets: ReplicaSets) -> u64 {
+        self.sync.last_id += 1;
+        let id = self.sync.last_id;
+        let sources = sets.members().into_iter().map(|node| (node, Source::Starting(id)));
+        (self.sync.sources, self.sync.sets) = (sources.collect(), sets);
+        id
+    }
+
+    /// Abandons the sync. The driver must call this if it cannot write a batch of [`on_page`](Self::on_page).
+    pub fn abandon_sync(&mut self) {
+        self.sync.sources.clear();
+    }
+
+    /// Handles a source's summary.
+    pub fn on_summary(&mut self, id: u64, from: NodeId, summary: Summary) -> SyncStep<K> {
+        match self.sync.sources.get(&from) {
+            Some(Source::Starting(expected)) if *expected == id => self.sync.request(from, Some((summary, None))),
+            Some(_) | None => SyncStep::Wait,
+        }
+    }
+
+    /// Joins a source's page with `own`, which must have every key of this replica in the page's range.
+    ///
+    /// An item that is identical on both replicas at this moment, including its early dots and the keys of its value
+    /// rows, can be omitted from both arguments. That is how equal digests save a transfer.
+    pub fn on_page<B: Clone, R: Rules>(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        page: &SourcePage<K, B>,
+        own: &BTreeMap<K, ItemRows<B>>,
+    ) -> (SyncStep<K>, Batch<K, B>) {
+        let mut batch = Batch::default();
+        let mut summary = match self.sync.sources.get(&from) {
+            Some(Source::Importing(expected, summary, _)) if *expected == id => summary.clone(),
+            Some(_) | None => return (SyncStep::Wait, batch),
+        };
+        // A pruned dot could be in neither the summary nor the page.
+        if page.generation != summary.generation && !R::lacks(Flaw::SyncIgnoresGeneration) {
+            return (self.sync.request(from, None), batch);
+        }
+        for dot in page.rows.values().flat_map(|row| &row.lost) {
+            summary.vector.remove(*dot);
+        }
+        let absent = ItemRows::default();
+        for key in page.rows.keys().chain(own.keys()).collect::<BTreeSet<_>>() {
+            let rows = own.get(key).unwrap_or(&absent);
+            let mut merge = Merge::<B, R>::new(rows, &self.vector, self.sync.imported::<R>(key), &mut batch.received);
+            let mut gone: BTreeSet<Dot> = rows.item.entries.keys().chain(rows.values.keys()).copied().collect();
+            gone.retain(|dot| summary.vector.contains(*dot));
+            if let Some(row) = page.rows.get(key) {
+                for value in &row.values {
+                    merge.apply(value);
+                    gone.remove(&value.dot);
+                }
+                merge.cover(&row.early);
+            }
+            merge.cover(&Vec::from_iter(gone));
+            batch.items.extend(merge.finish().map(|change| (key.clone(), change)));
+        }
+        if page.bound.is_some() {
+            return (self.sync.request(from, Some((summary, page.bound.clone()))), batch);
+        }
+        if !R::lacks(Flaw::SourceVectorNotMerged) {
+            batch.received.merge(&summary.vector);
+        }
+        (self.sync.finish::<R>(from), batch)
+    }
+}

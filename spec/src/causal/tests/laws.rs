@@ -1,0 +1,109 @@
+//! The laws of vectors and of merging, on generated inputs.
+
+use alloc::collections::BTreeSet;
+
+use proptest::collection::{btree_set, vec as vec_of};
+use proptest::prelude::{Just, Strategy, any, proptest};
+
+use super::*;
+
+/// Numbers near both ends of their range.
+fn any_dot() -> impl Strategy<Value = Dot> {
+    (0..3_u64, 0..12_u64).prop_map(|(by, number)| dot(by, number.wrapping_sub(4)))
+}
+
+fn vector(dots: impl IntoIterator<Item = Dot>) -> VersionVector {
+    let mut vector = VersionVector::default();
+    dots.into_iter().for_each(|dot| vector.insert(dot));
+    vector
+}
+
+/// Writes to two items. Each replaces some of the earlier writes of its item.
+fn writes() -> impl Strategy<Value = Vec<(Key, Value<Bytes>)>> {
+    vec_of((0..2_u8, any::<u8>()), 1..8).prop_map(|writes| {
+        let write = |(at, (key, seen)): (usize, &(Key, u8))| {
+            let replaces = (0..at).filter(|earlier| writes[*earlier].0 == *key && seen >> earlier & 1 == 1);
+            let replaces: Vec<u64> = replaces.map(|earlier| earlier as u64 + 1).collect();
+            (*key, value(at as u64 + 1, &replaces))
+        };
+        writes.iter().enumerate().map(write).collect()
+    })
+}
+
+/// A replica that has received the writes whose bit is set.
+fn node_with(writes: &[(Key, Value<Bytes>)], received: u8) -> Node {
+    let mut node = Node::default();
+    let received = writes
+        .iter()
+        .filter(|(_, value)| received >> (value.dot.number - 1) & 1 == 1);
+    received.for_each(|(key, value)| node.write(*key, value));
+    node
+}
+
+/// The durable state, without the early dots that are waiting to be pruned.
+fn state(mut node: Node) -> (VersionVector, BTreeMap<Key, ItemRows<Bytes>>) {
+    node.prune();
+    (node.replica.vector().clone(), node.rows)
+}
+
+fn join(mut node: Node, source: &Node) -> Node {
+    node.repair(source);
+    node
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn vector_is_an_exact_set(a in vec_of(any_dot(), 0..30), b in btree_set(any_dot(), 0..20), probe in any_dot()) {
+        let (left, right) = (vector(a.clone()), vector(b.clone()));
+        let mut a = BTreeSet::from_iter(a);
+        assert_eq!(left, vector(a.clone()));
+        assert_eq!(left.contains(probe), a.contains(&probe));
+        assert_eq!(left.intersection(&right), vector(&a & &b));
+        let mut union = left.clone();
+        union.merge(&right);
+        assert_eq!(union, vector(&a | &b));
+        let mut rest = left;
+        rest.remove(probe);
+        a.remove(&probe);
+        assert_eq!(rest, vector(a));
+    }
+
+    #[test]
+    fn order_and_repetition_of_writes_do_not_matter(
+        (writes, shuffled) in writes().prop_flat_map(|writes| {
+            (Just(writes.clone()), Just([&writes[..], &writes].concat()).prop_shuffle())
+        })
+    ) {
+        let node = node_with(&shuffled, u8::MAX);
+        for key in 0..2 {
+            let is_replaced = |dot| writes.iter().any(|(_, value)| value.entry.replaces.contains(&dot));
+            let kept = writes.iter().filter(|(of, value)| *of == key && !is_replaced(value.dot));
+            assert_eq!(node.numbers(key), Vec::from_iter(kept.map(|(_, value)| value.dot.number)));
+        }
+        assert_eq!(state(node), state(node_with(&writes, u8::MAX)));
+    }
+
+    #[test]
+    fn sync_is_commutative_associative_and_idempotent(writes in writes(), received in any::<[u8; 3]>()) {
+        let [a, b, c] = received.map(|received| node_with(&writes, received));
+        let ab = join(a.clone(), &b);
+        assert_eq!(state(ab.clone()), state(node_with(&writes, received[0] | received[1])));
+        assert_eq!(state(ab.clone()), state(join(b.clone(), &a)));
+        assert_eq!(state(join(ab, &c)), state(join(a.clone(), &join(b, &c))));
+        assert_eq!(state(join(a.clone(), &a)), state(a));
+    }
+
+    #[test]
+    fn undisturbed_read_needs_at_most_two_offers_with_one_replica_down(writes in writes(), received in any::<[u8; 3]>()) {
+        let mut cluster = Cluster {
+            nodes: received.map(|received| node_with(&writes, received)),
+            ..Cluster::default()
+        };
+        let found = cluster.read(KEY, &[0, 1]);
+        let offers = cluster.requests.iter().filter(|request| matches!(request, Request::Offer(_)));
+        assert!(offers.count() <= 2);
+        assert_eq!(found.values(), node_with(&writes, received[0] | received[1]).rows(KEY).to_values());
+    }
+}

@@ -1,0 +1,89 @@
+use super::super::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
+use super::*;
+
+/// Scans on the reachable nodes, each of which returns at most two items.
+fn scan(cluster: &Cluster, start: Key, reachable: &[usize]) -> Option<Page<Key, Bytes>> {
+    let mut scan = Scan::<_, _, Sound>::new(sets(ALL));
+    scan.on(Input::Start);
+    let response = |at: &usize| {
+        let node = &cluster.nodes[*at];
+        let mut items = node.rows.range(start..).map(|(key, rows)| (*key, rows.to_values()));
+        let scanned = Scanned {
+            vector: node.replica.vector().clone(),
+            items: items.by_ref().take(2).collect(),
+            bound: items.next().map(|(key, _)| key),
+        };
+        Input::Response(1, id(*at), scanned)
+    };
+    for input in reachable.iter().map(response).chain([Input::Timeout, Input::Deadline]) {
+        if let Step::Done(page) = scan.on(input) {
+            return page;
+        }
+    }
+    panic!("the scan outlived its deadline")
+}
+
+/// Returns the keys that are new for the marker, and the next marker.
+fn changes(cluster: &mut Cluster, marker: &Marker, reachable: &[usize]) -> (Vec<Key>, Marker) {
+    let (mut changes, mut keys, mut next) = (Changes::since(marker.clone()), Vec::new(), Some(0));
+    while let Some(start) = next {
+        let mut page = scan(cluster, start, reachable).unwrap();
+        changes.add_page::<_, _, Sound>(&page);
+        for (key, values) in page.suspects {
+            let Outcome::Found(siblings) = cluster.run(key, Command::Resolve(values), reachable) else {
+                panic!("a quorum is reachable")
+            };
+            page.items.insert(key, siblings);
+        }
+        keys.extend(
+            page.items
+                .iter()
+                .filter(|(_, item)| changes.add_item(item))
+                .map(|(key, _)| *key),
+        );
+        next = page.bound;
+    }
+    (keys, changes.finish())
+}
+
+#[test]
+fn page_ends_at_the_smallest_bound_and_separates_suspects() {
+    let mut cluster = Cluster::default();
+    cluster.put(0, &value(1, &[]), &[0]);
+    cluster.put(1, &value(2, &[]), ALL);
+    cluster.put(2, &value(3, &[]), ALL);
+    let page = scan(&cluster, 0, &[0, 1]).unwrap();
+    assert!(page.items.keys().eq(&[1]) && page.suspects.keys().eq(&[0]));
+    assert_eq!(page.bound, Some(2));
+    assert!(scan(&cluster, 0, ALL).unwrap().suspects.is_empty());
+    assert_eq!(scan(&cluster, 0, &[0]), None);
+}
+
+#[test]
+fn marker_selects_each_change_once() {
+    let mut cluster = Cluster::default();
+    for key in 0..5 {
+        cluster.put(key, &value(u64::from(key) + 1, &[]), &[usize::from(key % 2), 2]);
+    }
+    let (keys, marker) = changes(&mut cluster, &Marker::default(), &[0, 1]);
+    assert_eq!(keys, [0, 1, 2, 3, 4]);
+    assert_eq!(changes(&mut cluster, &marker, &[1, 2]), (vec![], marker.clone()));
+    cluster.put(3, &value(6, &[4]), &[1, 2]);
+    let (keys, marker) = changes(&mut cluster, &marker, &[0, 1]);
+    assert_eq!((keys, marker.0.runs().len()), (vec![3], 1));
+}
+
+#[test]
+fn range_watch_counts_only_replicas_of_the_current_round() {
+    let mut watch = RangeWatch::<Sound>::new(Marker::default(), sets(ALL));
+    let mut on = |input: Input<RangeReport<Key, Bytes>>| watch.on(input);
+    on(Input::Start);
+    on(Input::Response(1, id(0), RangeReport::Watching));
+    assert!(matches!(on(Input::View(sets(ALL))), Step::Send { round: 2, .. }));
+    on(Input::Response(1, id(1), RangeReport::Watching));
+    on(Input::Response(2, id(2), RangeReport::Watching));
+    let at_deadline = |mut watch: RangeWatch<Sound>| watch.on(Input::<RangeReport<Key, Bytes>>::Deadline);
+    assert_eq!(at_deadline(watch.clone()), Step::Done(RangeOutcome::Unavailable));
+    watch.on(Input::Response(2, id(0), RangeReport::<Key, Bytes>::Watching));
+    assert_eq!(at_deadline(watch), Step::Done(RangeOutcome::Unchanged));
+}

@@ -1,0 +1,65 @@
+use super::*;
+
+#[test]
+fn page_of_an_abandoned_request_is_ignored() {
+    let (mut source, mut node) = (Node::default(), Node::default());
+    let step = node.start_repair();
+    let (old_request, old_source) = (node.pull(&source, step), source.clone());
+    source.write(KEY, &value(1, &[]));
+    let step = node.start_repair();
+    let step = node.pull(&source, step);
+    assert_eq!(node.pull(&old_source, old_request), SyncStep::Wait);
+    node.finish_repair(&source, step);
+    assert_eq!(node.numbers(KEY), [1]);
+}
+
+#[test]
+fn early_dot_that_arrives_during_a_sync_stays_replaced() {
+    for prunes in [false, true] {
+        let (mut source, mut node) = (Node::default(), Node::default());
+        source.write(KEY, &value(2, &[1]));
+        source.write(KEY, &value(3, &[2]));
+        let step = node.start_repair();
+        let step = node.pull(&source, step);
+        source.write(KEY, &value(1, &[]));
+        if prunes {
+            source.prune();
+            assert!(source.rows(KEY).item.early.is_empty());
+        }
+        node.finish_repair(&source, step);
+        node.write(KEY, &value(1, &[]));
+        assert_eq!(node.numbers(KEY), [3]);
+    }
+}
+
+#[test]
+fn lost_rows_are_repaired_rather_than_spread() {
+    let damages: [fn(&mut ItemRows<Bytes>); 4] = [
+        |rows| rows.item = Item::default(),
+        |rows| rows.values.clear(),
+        |rows| _ = rows.values.insert(dot(1, 1), ValueRow::Corrupt),
+        |rows| (rows.item, rows.values) = (Item::default(), BTreeMap::from([(dot(1, 1), ValueRow::Corrupt)])),
+    ];
+    for damage in damages {
+        let mut healthy = Node::default();
+        healthy.write(KEY, &value(1, &[]));
+        let (mut damaged, mut empty, expected) = (healthy.clone(), Node::default(), healthy.rows.clone());
+        damage(damaged.rows.get_mut(&KEY).unwrap());
+        healthy.repair(&damaged);
+        empty.repair(&damaged);
+        empty.repair(&healthy);
+        damaged.repair(&healthy);
+        assert_eq!([&healthy.rows, &empty.rows, &damaged.rows], [&expected; 3]);
+    }
+}
+
+#[test]
+fn sync_removes_a_value_whose_deletion_was_purged() {
+    let mut cluster = Cluster::default();
+    cluster.put(KEY, &value(1, &[]), ALL);
+    cluster.put(KEY, &Value::new(dot(1, 2), &token([1]), None, 2), &[0, 1]);
+    assert_eq!(cluster.run(KEY, Command::Purge(3), &[0, 1]), Outcome::Purged);
+    let [source, _, mut behind] = cluster.nodes;
+    behind.repair(&source);
+    assert!(behind.rows.is_empty());
+}
