@@ -10,6 +10,7 @@ use crate::search::check::{self, Search};
 use crate::workbench;
 use crate::workbench::trial::{Case, Trial, Verdict};
 use crate::worlds::blocks::{self, BlockWorld, Plan};
+use crate::worlds::causal::{self, CausalWorld};
 use crate::worlds::events::{self, EventWorld};
 use crate::worlds::key_deletion::{self, KeyWorld};
 use crate::worlds::rows::World;
@@ -69,6 +70,8 @@ pub enum Particulars {
     Versions(Setup),
     /// The attempt log of a versioned object.
     Attempts,
+    /// K2V items, with these layouts and faults.
+    Causal(causal::Setup),
     /// A protocol of the workbench: this is checked of it.
     Bench(Trial),
 }
@@ -89,6 +92,8 @@ pub enum Subject {
     Versions(VersionWorld),
     /// The attempt log of a versioned object.
     Attempts(AttemptWorld),
+    /// K2V items.
+    Causal(CausalWorld),
     /// A protocol of the workbench.
     Bench(Case),
 }
@@ -151,6 +156,7 @@ impl Subject {
             | Subject::Keys(_)
             | Subject::Versions(_)
             | Subject::Attempts(_)
+            | Subject::Causal(_)
             | Subject::Bench(_) => None,
         }
     }
@@ -344,6 +350,7 @@ impl Size {
             Particulars::Keys => Subject::Keys(KeyWorld::new(self.script, lacks)),
             Particulars::Attempts => Subject::Attempts(AttemptWorld::new(self.script, lacks)),
             Particulars::Versions(setup) => Subject::Versions(VersionWorld::new(self.script, setup, lacks)),
+            Particulars::Causal(setup) => Subject::Causal(CausalWorld::new(self.script, setup, lacks)),
             Particulars::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, lacks)),
             Particulars::Bench(trial) => Subject::Bench(Case {
                 trial,
@@ -362,7 +369,8 @@ impl Size {
             | Particulars::Usage(_)
             | Particulars::Keys
             | Particulars::Attempts
-            | Particulars::Versions(_) => Verdict::Kept,
+            | Particulars::Versions(_)
+            | Particulars::Causal(_) => Verdict::Kept,
             Particulars::Bench(trial) => trial.verdict,
         }
     }
@@ -396,6 +404,7 @@ impl Size {
             Subject::Keys(world) => key_deletion::search(world, by).map(Way::Told),
             Subject::Attempts(world) => attempts::search(world, by).map(Way::Told),
             Subject::Versions(world) => versions::search(world, by).map(Way::Told),
+            Subject::Causal(world) => causal::search(world, by).map(Way::Told),
             Subject::Usage(world) => usage::search(world, by).map(Way::Told),
             Subject::Bench(case) => case.search(by).map(Way::Bench),
         }
@@ -407,6 +416,9 @@ impl Size {
             return format!("{} ({}; {})", self.script, trial.guarantee.name(), self.about);
         }
         if let Particulars::Versions(setup) = self.particulars {
+            return format!("{} ({}, {setup})", self.script, self.about);
+        }
+        if let Particulars::Causal(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
         let five = if self.replicas == 3 {

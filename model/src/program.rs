@@ -168,9 +168,14 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
     match named.subject() {
         Ok(Subject::Rows(world)) => replay_by(out, &saved, drawings, |scenario| scenario.replay_in(&*world)),
         Ok(Subject::Blocks(world)) => replay_by(out, &saved, drawings, |scenario| scenario.replay_in(&world)),
-        Ok(Subject::Events(_) | Subject::Usage(_) | Subject::Keys(_) | Subject::Versions(_) | Subject::Attempts(_)) => {
-            Err(io::Error::other("this claim does not support saved scenarios"))
-        }
+        Ok(
+            Subject::Events(_)
+            | Subject::Usage(_)
+            | Subject::Keys(_)
+            | Subject::Versions(_)
+            | Subject::Attempts(_)
+            | Subject::Causal(_),
+        ) => Err(io::Error::other("this claim does not support saved scenarios")),
         Ok(Subject::Bench(case)) => replay_by(out, &saved, drawings, |scenario| case.replay(scenario)),
         Err(error) => {
             writeln!(out, "{error}")?;
@@ -250,6 +255,7 @@ pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<(
         Subject::Keys(world) => _ = world.checker().serve(address),
         Subject::Attempts(world) => _ = world.checker().serve(address),
         Subject::Versions(world) => _ = world.checker().serve(address),
+        Subject::Causal(world) => _ = world.checker().serve(address),
         Subject::Usage(world) => _ = world.checker().serve(address),
         Subject::Bench(case) => case.serve(address),
     }

@@ -149,6 +149,31 @@ fn v7_enabling_versioning() {
 }
 
 #[test]
+fn k1_item_reads_acknowledged() {
+    hold("K1");
+}
+
+#[test]
+fn k2_item_replaced_stays_gone() {
+    hold("K2");
+}
+
+#[test]
+fn k3_item_reads_monotonic() {
+    hold("K3");
+}
+
+#[test]
+fn k4_item_polls() {
+    hold("K4");
+}
+
+#[test]
+fn k5_item_tokens() {
+    hold("K5");
+}
+
+#[test]
 fn usage() {
     hold("usage");
 }
@@ -236,6 +261,16 @@ fn elastic_ring() {
 #[test]
 fn trellis() {
     hold("trellis");
+}
+
+#[test]
+fn lww() {
+    hold("lww");
+}
+
+#[test]
+fn k2v() {
+    hold("k2v");
 }
 
 /// The mutant's world lacks another guard as well, so its way must lead nowhere where that one alone is missing.
@@ -367,6 +402,11 @@ fn every_claim_is_tested_above() {
         "V5",
         "V6",
         "V7",
+        "K1",
+        "K2",
+        "K3",
+        "K4",
+        "K5",
         "usage",
         "key-deletion",
         "elect",
@@ -385,6 +425,8 @@ fn every_claim_is_tested_above() {
         "elastic-pair",
         "elastic-ring",
         "trellis",
+        "lww",
+        "k2v",
     ];
     assert_eq!(names, tested, "each claim has a test above, and its name in this list");
 }

@@ -9,6 +9,7 @@ mod c12_deletion;
 mod c14_events;
 mod c15_corruption;
 mod c9_tombstones;
+mod causal;
 mod durable;
 mod key_deletion;
 mod layout;
@@ -48,6 +49,11 @@ pub fn all() -> Vec<Claim> {
         versions::v5(),
         versions::v6(),
         versions::v7(),
+        causal::k1(),
+        causal::k2(),
+        causal::k3(),
+        causal::k4(),
+        causal::k5(),
         usage::claim(),
         key_deletion::claim(),
         layout::elect::claim(),

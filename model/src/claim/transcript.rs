@@ -32,7 +32,12 @@ pub fn for_nodes(saved: &[u8]) -> io::Result<(String, Plot)> {
     let plot = match named.subject().map_err(io::Error::other)? {
         Subject::Rows(world) => world.plot(start, &steps(saved)?),
         Subject::Blocks(world) => world.plot(start, &steps(saved)?),
-        Subject::Events(_) | Subject::Usage(_) | Subject::Keys(_) | Subject::Versions(_) | Subject::Attempts(_) => {
+        Subject::Events(_)
+        | Subject::Usage(_)
+        | Subject::Keys(_)
+        | Subject::Versions(_)
+        | Subject::Attempts(_)
+        | Subject::Causal(_) => {
             return Err(io::Error::other("this claim does not support saved scenarios"));
         }
         Subject::Bench(_) => {

@@ -58,7 +58,8 @@ fn trial(size: &Size) -> Option<Trial> {
         | Particulars::Usage(_)
         | Particulars::Keys
         | Particulars::Attempts
-        | Particulars::Versions(_) => None,
+        | Particulars::Versions(_)
+        | Particulars::Causal(_) => None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Protocols of replication, one small file each, and what is claimed of them.
 
+pub mod causal;
 pub mod chain;
 pub mod compare;
 pub mod consensus;
@@ -32,6 +33,8 @@ pub(crate) fn claims() -> Vec<Claim> {
         ring::pair(),
         ring::ring(),
         register::claim(),
+        causal::last_writer_wins(),
+        causal::k2v(),
     ]
 }
 

@@ -1,6 +1,7 @@
 //! What is checked: the rules of the specification with clients and faults around them.
 
 pub mod blocks;
+pub mod causal;
 pub mod events;
 pub mod key_deletion;
 pub mod rows;

@@ -1,5 +1,6 @@
 //! The model itself: its engines, its reductions, what it says, and the program.
 
+mod causal;
 mod crosscheck;
 mod engine;
 mod history;

@@ -108,7 +108,7 @@ impl<K: Ord + Clone> Replica<K> {
             Request::Write(value) => (slice::from_ref(value), &[][..]),
             Request::Offer(offer) | Request::Watch(_, offer) => (&offer.values[..], &offer.gone[..]),
         };
-        if gate == Gate::Closed && values.iter().any(Value::is_live) {
+        if gate.is_closed() && values.iter().any(Value::is_live) {
             return reject(Rejection::Gated);
         }
         if !values.iter().all(Value::is_complete) {

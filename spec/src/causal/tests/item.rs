@@ -97,12 +97,14 @@ fn assert_rejected(node: &mut Node, value: Value<Bytes>, rejection: Rejection) {
 
 #[test]
 fn closed_gate_rejects_only_live_values() {
-    let mut node = Node::default();
-    node.write(KEY, &value(1, &[]));
-    node.gate = Gate::Closed;
-    assert_rejected(&mut node, value(2, &[1]), Rejection::Gated);
-    node.write(KEY, &Value::new(dot(1, 3), &token([1]), None, 3));
-    assert_eq!(node.numbers(KEY), [3]);
+    for gate in [Gate::Closed, Gate::ClosedVersioned] {
+        let mut node = Node::default();
+        node.write(KEY, &value(1, &[]));
+        node.gate = gate;
+        assert_rejected(&mut node, value(2, &[1]), Rejection::Gated);
+        node.write(KEY, &Value::new(dot(1, 3), &token([1]), None, 3));
+        assert_eq!(node.numbers(KEY), [3]);
+    }
 }
 
 #[test]

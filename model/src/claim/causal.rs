@@ -1,0 +1,267 @@
+//! K1 to K5: the replication of K2V items.
+//!
+//! Every size checks all five guarantees, except that only K5 holds when a row is lost. A size is listed under the claim
+//! that it exercises most. A mutant is checked only against its own claim. Its seed is that of a walk that detects it, so
+//! the search normally ends with the first walk. [`crate::worlds::causal::script`] explains the scripts.
+
+use trellis_spec::flaw::Flaw;
+
+use super::{Claim, Effort, Mutant, Particulars, Size};
+use crate::search::check::Search;
+use crate::worlds::causal::{Guarantee, Setup};
+
+/// Messages are lost, duplicated and delayed.
+const STABLE: Setup = Setup {
+    layouts: &["ABC"],
+    rounds: 12,
+    has_deadlines: false,
+    omits_bytes: false,
+    crashes: 0,
+    repairs: 0,
+    prunes: false,
+    loses_row: false,
+    only: None,
+};
+const DEADLINES: Setup = Setup {
+    has_deadlines: true,
+    ..STABLE
+};
+const ONE_SENDER: Setup = Setup {
+    omits_bytes: true,
+    ..STABLE
+};
+const CRASH: Setup = Setup { crashes: 1, ..STABLE };
+const REPAIR: Setup = Setup { repairs: 1, ..STABLE };
+const PRUNING: Setup = Setup { prunes: true, ..STABLE };
+const ALL_FAULTS: Setup = Setup {
+    has_deadlines: true,
+    omits_bytes: true,
+    crashes: 1,
+    repairs: 3,
+    prunes: true,
+    ..STABLE
+};
+
+const A_B: &[&str] = &["A", "B"];
+const ABC_D: &[&str] = &["ABC", "D"];
+const ABC_BCD: &[&str] = &["ABC", "BCD"];
+const ABC_CDE: &[&str] = &["ABC", "CDE"];
+const FIVE: &[&str] = &["ABCDE"];
+
+/// C has only the first value. A has only the third, and knows of the first as an early dot. The last read can still send
+/// the first value to A.
+const EARLY_DOT: &str = "B@BC;R@BC;W@AB;R@AB;W@AB;R|R";
+
+pub(super) fn k1() -> Claim {
+    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::AcknowledgedIsRead, script, setup, seed));
+    let shared = |name, flaw: Flaw, script, setup, seed| {
+        let size = hunt(Guarantee::AcknowledgedIsRead, script, setup, seed);
+        Mutant::named(name, flaw.guard(), flaw, size)
+    };
+    Claim {
+        name: "K1",
+        sentence: "A read of a K2V item returns every write that was acknowledged before it started, or a write that \
+                   replaced it, unless its deletion was purged.",
+        source: "own; Gonçalves, Almeida, Baquero, Fonte 2015",
+        sizes: vec![
+            exhaustive("B|B|R", STABLE, 30_358),
+            exhaustive("B|R;W;R", CRASH, 13_540),
+            exhaustive("B|R", on(A_B, STABLE), 3_105),
+            walks("B;b|R;W;l|L;w;R", on(ABC_BCD, ALL_FAULTS), 31_619),
+            walks("B|R;W|R;W;R", on(FIVE, ALL_FAULTS), 18_046),
+            large(exhaustive("B|R;W;R", on(A_B, STABLE), 33_595)),
+        ],
+        mutants: vec![
+            shared("item-write-below-quorum", Flaw::WriteBelowQuorum, "B;R", STABLE, 0),
+            shared("item-read-below-quorum", Flaw::ReadBelowQuorum, "B;R", STABLE, 15),
+            shared("item-page-from-one", Flaw::ListingFromOne, "B;L", STABLE, 15),
+            shared("item-page-beyond-bound", Flaw::MergeBeyondBound, "B;b;L", STABLE, 0),
+            shared("item-serves-older-view", Flaw::ServesOlderHi, "B;R", on(A_B, STABLE), 3),
+            shared(
+                "item-quorum-of-newest",
+                Flaw::QuorumOfNewest,
+                "B;R",
+                on(A_B, STABLE),
+                16,
+            ),
+            shared(
+                "item-views-combined",
+                Flaw::AnswersKeptAcrossViews,
+                "B;R",
+                on(A_B, STABLE),
+                1_451,
+            ),
+            shared("item-pull-unfenced", Flaw::PullDoesNotWedge, "B;R", on(A_B, STABLE), 3),
+            shared("item-sync-from-one", Flaw::SyncFromOne, "B;R", on(ABC_D, STABLE), 3),
+            rule(Flaw::DotReused, "B;B;R", STABLE, 0),
+            rule(Flaw::ReplacingValueIgnored, "B|R;W|R", STABLE, 220),
+            rule(Flaw::UninformedOfferEndsRead, "B|B|P", STABLE, 6),
+            rule(Flaw::VectorCommittedAlone, "B;R", CRASH, 26),
+            rule(Flaw::BatchNotDurable, "B;R", on(A_B, CRASH), 11),
+            rule(Flaw::SourceVectorAppliesEarly, "B;R", on(A_B, STABLE), 5),
+        ],
+    }
+}
+
+pub(super) fn k2() -> Claim {
+    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::ReplacedIsNotRead, script, setup, seed));
+    Claim {
+        name: "K2",
+        sentence: "A value that an acknowledged write replaced is in no later read.",
+        source: "own",
+        sizes: vec![
+            exhaustive("B@BC;R@BC;W;R;W;R", STABLE, 1_948),
+            exhaustive("B;R;D;F;R", STABLE, 1_109),
+            exhaustive("B;R;D;F;R", on(A_B, STABLE), 2_538),
+            walks(EARLY_DOT, on(ABC_D, PRUNING), 4_526),
+            walks("B|R;W;R;W;R|b;R", on(ABC_CDE, ALL_FAULTS), 34_220),
+            large(exhaustive("B|R;W;R;W;R", STABLE, 117_426)),
+            long_walks("B|R;W;R;D;F;R|b;R", on(ABC_BCD, ALL_FAULTS), 1_660_692),
+        ],
+        mutants: vec![
+            rule(Flaw::DotAppliedTwice, "B|R;W;R", STABLE, 61),
+            rule(Flaw::EarlyDotNotRecorded, "B@BC;R@BC;W@AB;R;W;R", STABLE, 3),
+            rule(Flaw::VectorPurgedWithItem, "B;R;D;F;R", STABLE, 30),
+            rule(
+                Flaw::SourceVectorAppliesLate,
+                "B@BC;R@BC;W@AB;R@AB;W@AB;R|b",
+                on(ABC_D, STABLE),
+                65,
+            ),
+            rule(Flaw::SourceVectorNotMerged, "B|R;W;R;W;R", on(A_B, STABLE), 5_882),
+            rule(Flaw::EarlyDotsNotExported, EARLY_DOT, on(ABC_D, STABLE), 3),
+            rule(Flaw::EarlyDotDroppedOnArrival, EARLY_DOT, on(ABC_D, STABLE), 6_677),
+            rule(Flaw::SyncIgnoresGeneration, EARLY_DOT, on(ABC_D, PRUNING), 1_228),
+        ],
+    }
+}
+
+pub(super) fn k3() -> Claim {
+    let rule = |flaw, script, seed| Mutant::rule(flaw, hunt(Guarantee::MonotonicReads, script, STABLE, seed));
+    let shared = |name, flaw: Flaw, script, seed| {
+        Mutant::named(
+            name,
+            flaw.guard(),
+            flaw,
+            hunt(Guarantee::MonotonicReads, script, STABLE, seed),
+        )
+    };
+    Claim {
+        name: "K3",
+        sentence: "K1 and K2 also hold for the values that an earlier read returned, and a value that a read found to be \
+                   gone does not reappear. A tombstone that is being purged can be returned once more.",
+        source: "own",
+        sizes: vec![
+            exhaustive("B|R;R", ONE_SENDER, 2_002),
+            exhaustive("B;R;W;R", DEADLINES, 5_457),
+            exhaustive("B|L;L", STABLE, 777),
+            walks("B|R;D;F|R;W;R|R;R", ALL_FAULTS, 18_996),
+            large(exhaustive("B|R;W;R", DEADLINES, 43_697)),
+        ],
+        mutants: vec![
+            shared("item-read-without-offer", Flaw::NoWriteBack, "B|R;R", 76),
+            shared("item-offer-below-quorum", Flaw::WriteBackBelowQuorum, "B|R;R", 544),
+            shared("item-page-without-repair", Flaw::ListingWithoutRepair, "B|L;R", 24),
+            rule(Flaw::OfferOmitsReplacedDots, "B;R;W|R;R", 4_977),
+            rule(Flaw::ReplacementNotOffered, "B|R;W|R;R", 1_360),
+            rule(Flaw::PurgedWithoutQuorum, "B@AB;R@AB;D@A|F|R;R", 6_519),
+        ],
+    }
+}
+
+pub(super) fn k4() -> Claim {
+    let rule = |flaw, script, seed| Mutant::rule(flaw, hunt(Guarantee::PollMissesNothing, script, STABLE, seed));
+    Claim {
+        name: "K4",
+        sentence: "A poll keeps waiting only while its client knows of every acknowledged write, and a marker covers no \
+                   value that its client was not sent. Purged deletions are exempt, unless an item poll's token has the \
+                   deleted value.",
+        source: "own",
+        sizes: vec![
+            exhaustive("B|P", CRASH, 644),
+            exhaustive("B@AB;R@AB;P|R;W", STABLE, 7_245),
+            exhaustive("B|Q", STABLE, 413),
+            exhaustive("B|P", on(A_B, STABLE), 4_250),
+            walks("B|R;P;P|R;W;R;D;F", on(ABC_BCD, ALL_FAULTS), 31_338),
+            walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS, 22_550),
+            long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", on(ABC_CDE, ALL_FAULTS), 1_771_186),
+        ],
+        mutants: vec![
+            rule(Flaw::PollBelowQuorum, "B|P", 12),
+            rule(Flaw::PollIgnoresPurgedValue, "B;R;P|R;D;F", 4),
+            rule(Flaw::MarkerOfAnyReplica, "B|L", 133),
+            rule(Flaw::MarkerOfAnyPage, "B;b;B|L", 210),
+        ],
+    }
+}
+
+pub(super) fn k5() -> Claim {
+    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::OnlySeenIsReplaced, script, setup, seed));
+    Claim {
+        name: "K5",
+        sentence: "A token covers only the values that its read returned, and no replica discards a value that no token \
+                   covered, even if one replica loses the item's row.",
+        source: "own",
+        sizes: vec![
+            exhaustive("B|B;R;W", STABLE, 13_385),
+            exhaustive("B|R;R", lossy(STABLE), 7_628),
+            exhaustive("B@AB;R", lossy(REPAIR), 6_066),
+            walks("B;b|R;W;R|B;L", lossy(on(ABC_BCD, ALL_FAULTS)), 32_909),
+        ],
+        mutants: vec![
+            rule(Flaw::TokenCoversEarlierDots, "B|B;R;W", STABLE, 8),
+            rule(Flaw::LostValueTakenForReplaced, "B;R", lossy(STABLE), 3),
+            rule(Flaw::LostValueNotReported, "B;R", lossy(REPAIR), 105),
+        ],
+    }
+}
+
+fn on(layouts: &'static [&'static str], setup: Setup) -> Setup {
+    Setup { layouts, ..setup }
+}
+
+fn lossy(setup: Setup) -> Setup {
+    Setup {
+        loses_row: true,
+        only: Some(Guarantee::OnlySeenIsReplaced),
+        ..setup
+    }
+}
+
+fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize>) -> Size {
+    Size {
+        script,
+        about: "K2V",
+        replicas: setup.layouts[0].len() as u8,
+        particulars: Particulars::Causal(setup),
+        search,
+        unique,
+        took_s: None,
+        effort: Effort::Small,
+    }
+}
+
+fn exhaustive(script: &'static str, setup: Setup, states: usize) -> Size {
+    size(script, Setup { rounds: 4, ..setup }, Search::Exhaustive, Some(states))
+}
+
+fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
+    size(script, setup, Search::Biased { seed: 0, walks: 1_000 }, Some(states))
+}
+
+fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
+    let walks = 50_000;
+    large(size(script, setup, Search::Biased { seed: 0, walks }, Some(states)))
+}
+
+fn large(size: Size) -> Size {
+    Size {
+        effort: Effort::Large,
+        ..size
+    }
+}
+
+fn hunt(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
+    let (only, walks) = (Some(guarantee), 1_000_000);
+    size(script, Setup { only, ..setup }, Search::Biased { seed, walks }, None)
+}

@@ -1,0 +1,215 @@
+//! The replicas' driver: epoch fencing, storage, syncs and faults.
+
+use std::collections::BTreeMap;
+
+use trellis_spec::causal::range::{RangeReport, Scanned};
+use trellis_spec::causal::sync::{Pull, SourcePage, Summary, SyncStep};
+use trellis_spec::causal::{Batch, ItemRows, Marker, Replica, Request, Response, VersionVector};
+use trellis_spec::flaw::{Flaw, Rules};
+use trellis_spec::gate::Gate;
+use trellis_spec::layout::{Certificate, Health, LayoutVersion, Refusal, Sources};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+
+use super::{Bytes, CausalWorld, Key, Stage, State, id};
+use crate::worlds::rules::{Less, PARTITION};
+
+type Rows = [ItemRows<Bytes>; 2];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Node {
+    pub(super) replica: Replica<Key>,
+    pub(super) rows: Rows,
+    pub(super) stage: Stage,
+    pub(super) is_synced: bool,
+    /// Whether the sync in progress is that of a new owner.
+    is_entering: bool,
+    /// The message in flight between this node and each source of its sync, with the ID of the request.
+    pub(super) pulls: BTreeMap<usize, (u64, PullMessage)>,
+    /// The state to which a crash reverts, under the flaws that leave a batch volatile.
+    durable: Option<(VersionVector, Rows)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum PullMessage {
+    Request(Pull<Key>),
+    Summary(Summary),
+    /// A page, and the key at which it starts.
+    Page(Key, SourcePage<Key, Bytes>),
+}
+
+impl Node {
+    pub(super) fn serve(&mut self, me: usize, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
+        let (mut response, batch) = self.evaluate(key, request);
+        self.commit(batch);
+        if let Response::Values(values) = &mut response {
+            for value in values
+                .iter_mut()
+                .filter(|value| !request.needs_bytes(id(me), value.dot))
+            {
+                value.bytes = None;
+            }
+        }
+        response
+    }
+
+    /// Serves a request without committing it.
+    pub(super) fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
+        (self.replica).serve::<_, Less>(&key, &self.rows[key], Gate::Open, request)
+    }
+
+    /// Returns a page with at most one item.
+    pub(super) fn scan(&self, start: Key) -> Scanned<Key, Bytes> {
+        let mut keys = (start..self.rows.len()).filter(|key| !self.rows[*key].item.entries.is_empty());
+        Scanned {
+            vector: self.replica.vector().clone(),
+            items: BTreeMap::from_iter(keys.next().map(|key| (key, self.rows[key].to_values()))),
+            bound: keys.next(),
+        }
+    }
+
+    pub(super) fn watch_range(&self, marker: &Marker) -> RangeReport<Key, Bytes> {
+        let is_changed = |rows: &ItemRows<Bytes>| marker.is_outdated_by(rows.item.entries.keys().copied());
+        match self.rows.iter().position(is_changed) {
+            Some(key) => RangeReport::Changed(key, self.rows[key].to_values()),
+            None => RangeReport::Watching,
+        }
+    }
+
+    pub(super) fn prune(&self, key: Key) -> Batch<Key, Bytes> {
+        self.replica.prune(&key, &self.rows[key].item)
+    }
+
+    pub(super) fn commit(&mut self, batch: Batch<Key, Bytes>) {
+        if batch.is_empty() {
+            return;
+        }
+        if Less::lacks(Flaw::BatchNotDurable) {
+            self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
+        }
+        self.replica.commit::<_, Less>(&batch);
+        if Less::lacks(Flaw::VectorCommittedAlone) {
+            self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
+        }
+        for (key, change) in batch.items {
+            self.rows[key].commit(change);
+        }
+    }
+
+    pub(super) fn restart(&mut self) {
+        let mut vector = self.replica.vector().clone();
+        if let Some(durable) = self.durable.take() {
+            (vector, self.rows) = durable;
+        }
+        self.replica = Replica::new(vector, self.replica.generation());
+        self.abandon_sync();
+    }
+
+    fn abandon_sync(&mut self) {
+        self.replica.abandon_sync();
+        self.pulls.clear();
+        self.is_entering = false;
+    }
+
+    fn advance_to(&mut self, stage: Stage) {
+        if stage > self.stage {
+            self.stage = stage;
+            self.abandon_sync();
+        }
+    }
+
+    fn start_sync(&mut self, sets: ReplicaSets) {
+        let sources = sets.members();
+        let request = (self.replica.start_sync(sets), PullMessage::Request(Pull::Summary));
+        self.pulls = (sources.iter().map(|source| (source.0 as usize, request.clone()))).collect();
+    }
+}
+
+impl CausalWorld {
+    /// Applies epoch fencing to a request. Returns the stage that the node adopts, or that it reports in its rejection.
+    pub(super) fn fence(&self, node: &Node, me: usize, asked: Stage) -> Result<Stage, Stage> {
+        // A node that does not know the request's layout fetches it first.
+        let known = &self.knowledge[node.stage.max(asked.min(Stage::Transition)) as usize];
+        let stage_of = |view| {
+            let mut stages = Stage::ALL.into_iter().zip(&self.knowledge);
+            let found = stages.find(|(_, knowledge)| knowledge.view(PARTITION) == view);
+            found.expect("every view belongs to a stage").0
+        };
+        match known.admit::<Less>(id(me), PARTITION, self.knowledge[asked as usize].view(PARTITION)) {
+            Ok(admitted) => Ok(stage_of(admitted.view())),
+            Err(Refusal::Stale(view) | Refusal::NotOwner(view)) => Err(stage_of(view)),
+            Err(refusal @ (Refusal::NeedLayout(_) | Refusal::Entering)) => unreachable!("{refusal:?}"),
+        }
+    }
+
+    pub(super) fn admit(&self, node: &mut Node, me: usize, asked: Stage) -> Result<(), Stage> {
+        self.fence(node, me, asked).map(|stage| node.advance_to(stage))
+    }
+
+    pub(super) fn start_sync(&self, node: &mut Node, me: usize) {
+        node.advance_to(Stage::Transition);
+        let sources = Sources::of::<Less>(&self.knowledge[node.stage as usize], id(me), PARTITION, Health::Whole);
+        node.start_sync(sources.pulled_sets().clone());
+        node.is_entering = true;
+    }
+
+    pub(super) fn start_repair(node: &mut Node, source: usize) {
+        node.start_sync(ReplicaSets::new(vec![vec![id(source)]]));
+    }
+
+    /// Delivers the message that is in flight between a syncing node and one of its sources.
+    pub(super) fn deliver_pull(&self, state: &mut State, me: usize, source: usize) {
+        let node = &mut state.nodes[me];
+        let (request, message) = node.pulls.remove(&source).expect("the action was enabled");
+        let step = match message {
+            PullMessage::Request(pull) => return self.serve_pull(state, me, source, request, pull),
+            PullMessage::Summary(summary) => node.replica.on_summary(request, id(source), summary),
+            PullMessage::Page(key, page) => {
+                let own = BTreeMap::from([(key, node.rows[key].clone())]);
+                let (step, batch) = node.replica.on_page::<_, Less>(request, id(source), &page, &own);
+                node.commit(batch);
+                step
+            }
+        };
+        match step {
+            SyncStep::Wait => {}
+            SyncStep::Send(request, pull) => _ = node.pulls.insert(source, (request, PullMessage::Request(pull))),
+            SyncStep::Done => {
+                node.is_synced |= node.is_entering;
+                node.abandon_sync();
+                if self.may_retire(state, me) {
+                    state.stage = Stage::Retired;
+                }
+            }
+        }
+    }
+
+    fn serve_pull(&self, state: &mut State, me: usize, from: usize, request: u64, pull: Pull<Key>) {
+        let asked = state.nodes[me].stage;
+        match self.fence(&state.nodes[from], from, asked) {
+            Ok(_) if Less::lacks(Flaw::PullDoesNotWedge) => {}
+            Ok(stage) => state.nodes[from].advance_to(stage),
+            Err(stage) => return state.nodes[me].advance_to(stage),
+        }
+        let source = &state.nodes[from];
+        let response = match pull {
+            Pull::Summary => PullMessage::Summary(source.replica.summary()),
+            Pull::Page(start) => {
+                let key = start.unwrap_or(0);
+                let page = SourcePage {
+                    rows: BTreeMap::from([(key, source.rows[key].export::<Less>())]),
+                    bound: Some(key + 1).filter(|next| *next < self.keys),
+                    generation: source.replica.generation(),
+                };
+                PullMessage::Page(key, page)
+            }
+        };
+        state.nodes[me].pulls.insert(from, (request, response));
+    }
+
+    fn may_retire(&self, state: &State, me: usize) -> bool {
+        let synced = |node: NodeId| LayoutVersion(1 + u64::from(state.nodes[node.0 as usize].is_synced));
+        let knowledge = self.knowledge.get(Stage::Transition as usize);
+        knowledge
+            .is_some_and(|known| Certificate::of::<Less>(known, id(me), PARTITION, LayoutVersion(2), synced).is_some())
+    }
+}

@@ -1,0 +1,248 @@
+//! The actions of the world: when they are enabled, what they do, and how they are described.
+
+use std::fmt::Write;
+
+use trellis_spec::causal::{Dot, Item};
+
+use super::client::{Call, Event};
+use super::history::{Guarantee, Writes, lines};
+use super::node::{Node, PullMessage};
+use super::{CausalWorld, Key, Stage, State};
+
+/// One step. Operations and nodes are identified by their index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The node serves the operation's request, and the coordinator receives the response.
+    Deliver(usize, usize),
+    /// The node serves the operation's request, but its response is lost.
+    LoseResponse(usize, usize),
+    /// The operation's straggler timeout expires.
+    Timeout(usize),
+    /// The operation's deadline passes.
+    Deadline(usize),
+    /// The operation's coordinator learns of the next stage of the transition.
+    Learn(usize),
+    /// A request of a finished round arrives.
+    DeliverLate(usize),
+    /// The second layout is elected.
+    Elect,
+    /// A node of the second layout starts its sync.
+    StartSync(usize),
+    /// A node starts anti-entropy with the second node as its source.
+    StartRepair(usize, usize),
+    /// The message between a syncing node and one of its sources arrives.
+    DeliverPull(usize, usize),
+    /// The node prunes the early dots of an item.
+    Prune(usize, Key),
+    /// The node loses an item row.
+    LoseRow(usize, Key),
+    /// The node crashes and restarts.
+    Crash(usize),
+}
+
+fn name(node: usize) -> char {
+    char::from(b'A' + node as u8)
+}
+
+fn show(writes: Writes) -> String {
+    let names: Vec<String> = lines(writes).map(|op| format!("#{op}")).collect();
+    format!("[{}]", names.join(" "))
+}
+
+impl CausalWorld {
+    fn nodes_in(&self, mask: u8) -> impl Iterator<Item = usize> + use<> {
+        (0..self.nodes).filter(move |node| mask >> node & 1 == 1)
+    }
+
+    pub(super) fn operation_actions(&self, state: &State, op: usize, actions: &mut Vec<Action>) {
+        let is_next = op == 0
+            || self.script[op - 1].client != self.script[op].client
+            || matches!(state.calls[op - 1], Call::Succeeded | Call::Failed);
+        let (stage, outstanding, is_mutation) = match &state.calls[op] {
+            Call::Waiting(stage) if is_next => (*stage, self.members[*stage as usize], self.script[op].kind.is_write()),
+            Call::Running(coordinator) => {
+                actions.extend(self.can_time_out(coordinator).then_some(Action::Timeout(op)));
+                actions.extend(self.setup.has_deadlines.then_some(Action::Deadline(op)));
+                (
+                    coordinator.stage,
+                    coordinator.outstanding,
+                    coordinator.mutation().is_some(),
+                )
+            }
+            Call::Waiting(_) | Call::Succeeded | Call::Failed => return,
+        };
+        for node in self.nodes_in(outstanding) {
+            actions.push(Action::Deliver(op, node));
+            actions.extend(is_mutation.then_some(Action::LoseResponse(op, node)));
+        }
+        actions.extend((stage < state.stage).then_some(Action::Learn(op)));
+    }
+
+    pub(super) fn sync_actions(&self, state: &State, me: usize, actions: &mut Vec<Action>) {
+        let node = &state.nodes[me];
+        if !node.pulls.is_empty() {
+            return actions.extend(node.pulls.keys().map(|source| Action::DeliverPull(me, *source)));
+        }
+        let is_in = |stage: Stage| (self.members.get(stage as usize)).is_some_and(|members| members >> me & 1 == 1);
+        if is_in(Stage::Retired) && !node.is_synced {
+            actions.push(match state.stage {
+                Stage::Initial => Action::Elect,
+                Stage::Transition | Stage::Retired => Action::StartSync(me),
+            });
+        }
+        if is_in(node.stage) && state.repairs < self.setup.repairs {
+            let sources = self.nodes_in(self.members[node.stage as usize] & !(1 << me));
+            actions.extend(sources.map(|source| Action::StartRepair(me, source)));
+        }
+    }
+
+    pub(super) fn background_actions(&self, state: &State, actions: &mut Vec<Action>) {
+        actions.extend((0..state.late.len()).map(Action::DeliverLate));
+        for (me, node) in state.nodes.iter().enumerate() {
+            actions.extend((state.crashes < self.setup.crashes).then_some(Action::Crash(me)));
+            for (key, rows) in node.rows.iter().enumerate().filter(|(_, rows)| !rows.item.is_empty()) {
+                let can_prune = self.setup.prunes && !rows.item.early.is_empty() && !node.prune(key).is_empty();
+                actions.extend(can_prune.then_some(Action::Prune(me, key)));
+                actions.extend((self.setup.loses_row && !state.has_lost_row).then_some(Action::LoseRow(me, key)));
+            }
+        }
+    }
+
+    pub(super) fn apply(&self, state: &mut State, action: Action) {
+        match action {
+            Action::Deliver(op, node) => self.deliver(state, op, node, true),
+            Action::LoseResponse(op, node) => self.deliver(state, op, node, false),
+            Action::Timeout(op) => self.notify(state, op, Event::Timeout),
+            Action::Deadline(op) => self.notify(state, op, Event::Deadline),
+            Action::Learn(op) => match &state.calls[op] {
+                Call::Waiting(stage) => state.calls[op] = Call::Waiting(stage.next()),
+                Call::Running(coordinator) => self.notify(state, op, Event::View(coordinator.stage.next())),
+                Call::Succeeded | Call::Failed => {}
+            },
+            Action::DeliverLate(index) => {
+                let (to, stage, key, request) = state.late.remove(index);
+                if self.admit(&mut state.nodes[to], to, stage).is_ok() {
+                    state.nodes[to].serve(to, key, &request);
+                }
+            }
+            Action::Elect => state.stage = Stage::Transition,
+            Action::StartSync(me) => self.start_sync(&mut state.nodes[me], me),
+            Action::StartRepair(me, source) => {
+                state.repairs += 1;
+                Self::start_repair(&mut state.nodes[me], source);
+            }
+            Action::DeliverPull(me, source) => self.deliver_pull(state, me, source),
+            Action::Prune(me, key) => {
+                let batch = state.nodes[me].prune(key);
+                state.nodes[me].commit(batch);
+            }
+            Action::LoseRow(me, key) => (state.nodes[me].rows[key].item, state.has_lost_row) = (Item::default(), true),
+            Action::Crash(me) => {
+                state.crashes += 1;
+                state.nodes[me].restart();
+                (0..self.script.len()).for_each(|op| self.notify(state, op, Event::Disconnected(me)));
+            }
+        }
+        self.drop_obsolete(state);
+        state.late.sort();
+        state.late.dedup();
+        let discarded = state.nodes.iter().fold(0, |all, node| all | self.discarded(node));
+        self.check(
+            state,
+            Guarantee::OnlySeenIsReplaced,
+            discarded & !state.history.discardable() == 0,
+        );
+        let misses_write = (0..self.script.len()).any(|op| self.misses_write(state, op));
+        self.check(state, Guarantee::PollMissesNothing, !misses_write);
+    }
+
+    /// Drops the delayed requests that would change nothing. Replicas only advance, so such a request never will, unless a
+    /// guard is missing or a row is lost.
+    fn drop_obsolete(&self, state: &mut State) {
+        if self.lacks.is_some() || self.setup.loses_row {
+            return;
+        }
+        state.late.retain(|(to, stage, key, request)| {
+            let node = &state.nodes[*to];
+            *stage > node.stage || (*stage == node.stage && !node.evaluate(*key, request).1.is_empty())
+        });
+    }
+
+    /// The writes that the node considers replaced.
+    fn discarded(&self, node: &Node) -> Writes {
+        self.writes_with_dot(|dot| {
+            let is_stored = node.rows.iter().any(|rows| rows.values.contains_key(&dot));
+            let is_early = node.rows.iter().any(|rows| rows.item.early.contains(&dot));
+            is_early || (node.replica.vector().contains(dot) && !is_stored)
+        })
+    }
+
+    /// Lists the actions of a path, each with the state of the nodes that it changed.
+    pub(super) fn describe(&self, path: &[Action]) -> String {
+        let (mut state, mut text) = (self.initial_state(), String::new());
+        let all = (0..self.nodes).map(|me| self.show_node(&state, me));
+        let _ = writeln!(text, "initially {}", all.collect::<Vec<_>>().join("; "));
+        for (step, action) in path.iter().enumerate() {
+            let before = state.clone();
+            self.apply(&mut state, *action);
+            let _ = write!(text, "{:>3}. {}", step + 1, self.show_action(&before, *action));
+            for me in (0..self.nodes).filter(|me| self.show_node(&before, *me) != self.show_node(&state, *me)) {
+                let _ = write!(text, "; {}", self.show_node(&state, me));
+            }
+            for (op, line) in self.script.iter().enumerate() {
+                if state.calls[op] == Call::Succeeded && before.calls[op] != Call::Succeeded {
+                    let _ = match line.kind.is_write() {
+                        true => write!(text, "; #{op} is acknowledged"),
+                        false => write!(
+                            text,
+                            "; #{op} ends, its client has {}",
+                            show(state.clients[line.client].seen())
+                        ),
+                    };
+                }
+            }
+            text.push('\n');
+            if state.violated.is_some() {
+                break;
+            }
+        }
+        text
+    }
+
+    fn show_node(&self, state: &State, me: usize) -> String {
+        let node = &state.nodes[me];
+        let in_rows = |has: fn(&Item, &Dot) -> bool| {
+            show(self.writes_with_dot(|dot| node.rows.iter().any(|rows| has(&rows.item, &dot))))
+        };
+        format!(
+            "{} has {}, early {}, vector {}",
+            name(me),
+            in_rows(|item, dot| item.entries.contains_key(dot)),
+            in_rows(|item, dot| item.early.contains(dot)),
+            show(self.writes_with_dot(|dot| node.replica.vector().contains(dot))),
+        )
+    }
+
+    fn show_action(&self, state: &State, action: Action) -> String {
+        let call = |op: usize| format!("#{op} ({})", self.script[op].text);
+        match action {
+            Action::Deliver(op, node) => format!("{} responds to {}", name(node), call(op)),
+            Action::LoseResponse(op, node) => format!("{} serves {}, and the response is lost", name(node), call(op)),
+            Action::Timeout(op) => format!("{} stops waiting for stragglers", call(op)),
+            Action::Deadline(op) => format!("{} reaches its deadline", call(op)),
+            Action::Learn(op) => format!("{} learns of the next view", call(op)),
+            Action::DeliverLate(index) => format!("a delayed request reaches {}", name(state.late[index].0)),
+            Action::Elect => "the second layout is elected".to_owned(),
+            Action::StartSync(me) => format!("{} starts its sync", name(me)),
+            Action::StartRepair(me, source) => format!("{} starts a repair from {}", name(me), name(source)),
+            Action::DeliverPull(me, source) => match &state.nodes[me].pulls[&source].1 {
+                PullMessage::Request(pull) => format!("{} serves {pull:?} for {}", name(source), name(me)),
+                PullMessage::Summary(_) => format!("{} receives the summary of {}", name(me), name(source)),
+                PullMessage::Page(..) => format!("{} joins a page of {}", name(me), name(source)),
+            },
+            Action::Prune(me, key) => format!("{} prunes item {key}", name(me)),
+            Action::LoseRow(me, key) => format!("{} loses the row of item {key}", name(me)),
+            Action::Crash(me) => format!("{} crashes and restarts", name(me)),
+        }
+    }
+}

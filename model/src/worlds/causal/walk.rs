@@ -1,0 +1,115 @@
+//! Random walks that run one actor at a time, in bursts.
+//!
+//! An actor is an operation, the sync of a node, or the network and the faults. Most defects need one actor to stall while
+//! others run to completion on a particular quorum, so a burst has a random length and one unreachable replica.
+//!
+//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it first.
+
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use super::client::Call;
+use super::{Action, CausalWorld, State, WITNESS};
+use crate::search::check::{Dice, Failure, Report};
+
+const BURSTS_MAX: usize = 40;
+const BURST_LENGTHS: [usize; 8] = [1, 1, 1, 2, 3, 12, 12, 12];
+/// The relative probabilities of being scheduled.
+const ACTOR_WEIGHTS: [u64; 3] = [1, 6, 24];
+
+/// Runs `walks` walks, or stops at the first violation. Only the states at the end of a burst are counted.
+pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<String> {
+    let (initial, mut visited) = (world.initial_state(), HashSet::new());
+    let (mut met, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
+    for seed in (seed..).take(walks) {
+        let mut state = initial.clone();
+        let path = walk(world, &mut Dice(seed), &mut state, &mut visited);
+        (met, depth) = (met + path.len(), depth.max(path.len()));
+        is_witnessed |= world.is_witness(&state);
+        if let Some(guarantee) = state.violated {
+            failure = Some(Failure {
+                property: guarantee.name(),
+                way: format!("walk with seed {seed}\n{}", world.describe(&path)),
+            });
+            break;
+        }
+    }
+    Report {
+        unique: visited.len(),
+        met,
+        depth,
+        failure,
+        never: Vec::from_iter((!is_witnessed).then_some(WITNESS)),
+        complete: false,
+    }
+}
+
+fn walk(world: &CausalWorld, rng: &mut Dice, state: &mut State, visited: &mut HashSet<u64>) -> Vec<Action> {
+    let (ops, mut path) = (world.script.len(), Vec::new());
+    let background = ops + world.nodes;
+    let actions_of = |state: &State, actor: usize| {
+        let mut actions = Vec::new();
+        match actor {
+            op if op < ops => world.operation_actions(state, op, &mut actions),
+            node if node < background => world.sync_actions(state, node - ops, &mut actions),
+            _ => world.background_actions(state, &mut actions),
+        }
+        actions
+    };
+    let mut weights: Vec<u64> = (0..=background).map(|_| pick(rng, &ACTOR_WEIGHTS, &|_| 1)).collect();
+    for _ in 0..BURSTS_MAX {
+        if state
+            .calls
+            .iter()
+            .all(|call| matches!(call, Call::Succeeded | Call::Failed))
+        {
+            break;
+        }
+        let actors: Vec<usize> = (0..=background)
+            .filter(|actor| !actions_of(state, *actor).is_empty())
+            .collect();
+        let actor = pick(rng, &actors, &|actor| weights[actor]);
+        let unreachable = rng.below(world.nodes as u64 + 1) as usize;
+        let length = pick(rng, &BURST_LENGTHS, &|_| 1);
+        for _ in 0..if actor == background { 1 } else { length } {
+            let actions = actions_of(state, actor);
+            if actions.is_empty() {
+                break;
+            }
+            let action = pick(rng, &actions, &|action| weight(action, unreachable));
+            world.apply(state, action);
+            path.push(action);
+            if state.violated.is_some() {
+                return path;
+            }
+        }
+        weights[actor] = pick(rng, &ACTOR_WEIGHTS, &|_| 1);
+        let mut hasher = DefaultHasher::new();
+        state.hash(&mut hasher);
+        visited.insert(hasher.finish());
+    }
+    path
+}
+
+fn weight(action: Action, unreachable: usize) -> u64 {
+    match action {
+        Action::Deliver(_, node) | Action::DeliverPull(_, node) if node != unreachable => 100,
+        Action::Timeout(_) | Action::Learn(_) | Action::Elect | Action::StartSync(_) | Action::Prune(..) => 100,
+        Action::DeliverLate(_) => 40,
+        Action::LoseResponse(_, node) if node != unreachable => 10,
+        Action::StartRepair(..) | Action::LoseRow(..) | Action::Crash(_) => 10,
+        Action::Deliver(..) | Action::DeliverPull(..) | Action::Deadline(_) => 4,
+        Action::LoseResponse(..) => 1,
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Dice, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
+    let mut roll = rng.below(choices.iter().map(|choice| weight(*choice)).sum());
+    for choice in choices {
+        match roll.checked_sub(weight(*choice)) {
+            Some(rest) => roll = rest,
+            None => return *choice,
+        }
+    }
+    unreachable!("the roll is less than the sum of the weights")
+}

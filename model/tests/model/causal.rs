@@ -1,0 +1,55 @@
+//! The world of K2V items: its recorded seeds, and whether its searches are meaningful.
+
+use trellis_model::claim::{self, Claim, Effort, Particulars};
+use trellis_model::search::check::Search;
+
+fn claims() -> [Claim; 5] {
+    ["K1", "K2", "K3", "K4", "K5"].map(|name| claim::find(name).expect("a claim of that name"))
+}
+
+/// After a change to the protocol or the walks, `cargo model mutants NAME` prints the new seed.
+#[test]
+fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
+    for mutant in claims().iter().flat_map(|claim| &claim.mutants) {
+        let (Search::Biased { seed, .. }, Particulars::Causal(setup)) = (mutant.size.search, mutant.size.particulars)
+        else {
+            panic!("{} has no recorded seed", mutant.name);
+        };
+        let failure = mutant.search_as(Search::Biased { seed, walks: 1 }).failure;
+        let violated = failure.map(|failure| failure.property);
+        assert_eq!(
+            violated,
+            Some(setup.only.expect("one guarantee").name()),
+            "{}",
+            mutant.name
+        );
+
+        let sound = mutant.size.search_as(Search::Biased { seed, walks: 200 });
+        assert!(sound.failure.is_none(), "{}: {:?}", mutant.name, sound.failure);
+    }
+}
+
+#[test]
+fn random_walks_run_every_operation_to_success() {
+    for size in claims().iter().flat_map(|claim| &claim.sizes) {
+        if let Search::Biased { seed, .. } = size.search {
+            let report = size.search_as(Search::Biased { seed, walks: 300 });
+            assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
+        }
+    }
+}
+
+#[test]
+fn both_engines_find_the_same_number_of_states() {
+    let claims = claims();
+    let sizes = claims.iter().flat_map(|claim| &claim.sizes);
+    let sizes: Vec<_> = sizes
+        .filter(|size| size.effort == Effort::Small && size.search == Search::Exhaustive && size.unique < Some(3_000))
+        .collect();
+    assert!(!sizes.is_empty());
+    for size in sizes {
+        let report = size.search_as(Search::Plain(usize::MAX));
+        assert!(report.complete, "{}: {:?}", size.title(), report.failure);
+        assert_eq!(Some(report.unique), size.unique, "{}", size.title());
+    }
+}
