@@ -21,6 +21,7 @@
 pub mod annotations;
 pub mod conformance;
 mod interface;
+pub mod items;
 pub mod listing;
 pub mod memory;
 pub mod multipart;

@@ -1,0 +1,178 @@
+//! The interface between the K2V API and the store that keeps its items.
+//!
+//! An item is a set of concurrent values under a partition key and a sort key. Causality tokens and seen markers are opaque
+//! text that only the store interprets.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ObjectStore;
+use crate::bucket::BucketInfo;
+use crate::error::StoreError;
+
+/// The maximum length of a partition key and of a sort key.
+pub const ITEM_KEY_MAX_BYTES: usize = 1024;
+/// The maximum length of one value.
+pub const ITEM_VALUE_MAX_BYTES: usize = 1 << 20;
+
+/// The key of an item within its bucket.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ItemKey {
+    /// Items with the same partition key are stored together, and can be read as a range.
+    pub partition: String,
+    /// The position within the partition, in byte order.
+    pub sort: String,
+}
+
+/// The result of reading an item.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// The causality token with which a write replaces exactly these values.
+    pub token: String,
+    /// The distinct values, oldest first. `None` is a tombstone. There is at least one.
+    pub values: Vec<Option<Bytes>>,
+}
+
+impl Item {
+    /// Whether the item has a value other than a tombstone.
+    pub fn is_live(&self) -> bool {
+        self.values.iter().any(Option::is_some)
+    }
+}
+
+/// An insert, or a delete if there is no value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ItemWrite {
+    /// The item.
+    pub key: ItemKey,
+    /// The token of the values to replace. Without one, the write replaces nothing.
+    pub token: Option<String>,
+    /// The new value.
+    pub value: Option<Bytes>,
+}
+
+/// A range of sort keys or partition keys. A key must satisfy all of the bounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRange {
+    /// The prefix of all keys.
+    pub prefix: String,
+    /// The first key in the direction of the scan, inclusive.
+    pub start: Option<String>,
+    /// The key at which the scan ends, exclusive.
+    pub end: Option<String>,
+    /// Whether the keys are in descending order.
+    pub reverse: bool,
+}
+
+impl KeyRange {
+    /// Whether the key is in the range.
+    pub fn contains(&self, key: &str) -> bool {
+        let precedes = |first: &str, second: &str| if self.reverse { first > second } else { first < second };
+        key.starts_with(&self.prefix)
+            && self.start.as_deref().is_none_or(|start| !precedes(key, start))
+            && self.end.as_deref().is_none_or(|end| precedes(key, end))
+    }
+}
+
+/// Consecutive keys of a range, in its direction. A page can be short or empty without being the last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangePage<T> {
+    /// The keys and their content.
+    pub entries: Vec<(String, T)>,
+    /// The [`KeyRange::start`] of the next page, unless the range is exhausted. That page can turn out to be empty.
+    pub next: Option<String>,
+}
+
+/// The totals of one partition key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionCounts {
+    /// The number of items with a live value.
+    pub entries: u64,
+    /// The number of items with more than one distinct value, including tombstones.
+    pub conflicts: u64,
+    /// The number of distinct live values.
+    pub values: u64,
+    /// Their total length.
+    pub bytes: u64,
+}
+
+/// The result of polling an item.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PolledItem {
+    /// The timeout expired.
+    Unchanged,
+    /// The item differs from what the token covers.
+    Changed(Item),
+    /// The item was deleted, and its tombstone has already been purged.
+    Purged,
+}
+
+/// The result of polling a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeChanges {
+    /// The items that the client's marker does not cover, by ascending sort key. They include tombstones.
+    pub items: Vec<(String, Item)>,
+    /// The marker for the next poll.
+    pub marker: String,
+}
+
+/// A store of K2V items.
+///
+/// The caller has authenticated and authorised every call, and has checked the lengths of keys and values. A malformed
+/// token or marker is [`StoreError::InvalidRequest`]. Every future can be dropped at any time.
+pub trait ItemStore: ObjectStore {
+    /// Applies the writes, and returns when all are durable. If a token is malformed, nothing is written. Otherwise the
+    /// batch is not atomic, and any of its writes may have taken effect when it fails.
+    fn write_items(
+        &self,
+        bucket: &BucketInfo,
+        writes: Vec<ItemWrite>,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Reads an item. Returns `None` if it was never written, or if its tombstone was purged.
+    fn read_item(
+        &self,
+        bucket: &BucketInfo,
+        key: &ItemKey,
+    ) -> impl Future<Output = Result<Option<Item>, StoreError>> + Send;
+
+    /// Reads the first page of a range, including items that have only tombstones. The page has at most `limit` items, which
+    /// must be positive, and the store bounds its size in bytes.
+    fn read_items(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        limit: usize,
+    ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send;
+
+    /// Reads the first page of the partition keys that have a live value. The page has at most `limit` keys, which must be
+    /// positive.
+    fn read_index(
+        &self,
+        bucket: &BucketInfo,
+        range: &KeyRange,
+        limit: usize,
+    ) -> impl Future<Output = Result<RangePage<PartitionCounts>, StoreError>> + Send;
+
+    /// Waits until the item differs from what the token covers.
+    fn poll_item(
+        &self,
+        bucket: &BucketInfo,
+        key: &ItemKey,
+        token: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<PolledItem, StoreError>> + Send;
+
+    /// Waits until an ascending range has items that the marker does not cover, or returns `None` when the timeout expires.
+    /// Without a marker, it returns the whole range immediately.
+    fn poll_range(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<RangeChanges>, StoreError>> + Send;
+}
