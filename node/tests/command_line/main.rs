@@ -11,6 +11,7 @@ mod joining;
 mod layout_commands;
 mod left_out;
 mod machines;
+mod notebook;
 mod refused_starts;
 mod rival_applies;
 mod servers;

@@ -12,21 +12,21 @@ use trellis_s3api::object::hex;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 #[derive(Debug, Clone)]
-pub(super) enum Caller {
+pub(crate) enum Caller {
     Anonymous,
     Key { id: String, secret: String },
     Token(String),
 }
 
-pub(super) struct Endpoint {
+pub(crate) struct Endpoint {
     host: String,
     /// The time that all requests are signed with. Signatures are valid for 15 minutes.
     date: String,
 }
 
-pub(super) struct Response {
-    pub(super) status: u16,
-    pub(super) body: String,
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) body: String,
 }
 
 impl Caller {
@@ -47,7 +47,7 @@ impl Caller {
 }
 
 impl Endpoint {
-    pub(super) fn new(url: &str) -> Endpoint {
+    pub(crate) fn new(url: &str) -> Endpoint {
         let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
         Endpoint {
             host: url.strip_prefix("http://").unwrap().to_owned(),
@@ -56,11 +56,11 @@ impl Endpoint {
     }
 
     /// Sends a request such as `GET /photos?acl`, whose target needs no percent-encoding.
-    pub(super) fn send(&self, caller: &Caller, request: &str, body: &str) -> Response {
+    pub(crate) fn send(&self, caller: &Caller, request: &str, body: &str) -> Response {
         self.send_with(caller, request, &[], body)
     }
 
-    pub(super) fn send_with(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> Response {
+    pub(crate) fn send_with(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> Response {
         let hash = hex(&sha256(body));
         let mut all = BTreeMap::from_iter(headers.iter().copied());
         all.insert("host", &self.host);

@@ -1,7 +1,7 @@
 //! The threat model of `SECURITY.md`, tested against a running node.
 
 mod child_keys;
-mod client;
+pub(crate) mod client;
 mod matrix;
 mod private_buckets;
 mod versioning;
