@@ -5,6 +5,7 @@ import { randomBytes } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 
 import { open, portray, signedIn } from "./browser.mjs";
+import { itemChecks } from "./items.mjs";
 import { loseAndReplace } from "./replace.mjs";
 import { checkSources } from "./sources.mjs";
 import { versionChecks } from "./versions.mjs";
@@ -208,6 +209,8 @@ const checks = {
   },
 
   ...versionChecks(browser, page, CONSOLE, RUN),
+
+  ...itemChecks(browser, page, CONSOLE, RUN),
 
   "every page, for every eye": async () => {
     const pages = {

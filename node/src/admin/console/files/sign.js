@@ -26,10 +26,10 @@ export const encodeQuery = (/** @type {Texts} */ query) =>
 
 /** The headers with which a request is known to come from the holder of the key. `body`: a text, or nothing if it is not signed.
  * @param {Credentials} who
- * @param {{ method: string, path: string, query?: Texts, headers?: Texts, body?: string }} request
+ * @param {{ service?: string, method: string, path: string, query?: Texts, headers?: Texts, body?: string }} request
  * @returns {Texts}
  */
-export function authorize(who, { method, path, query = {}, headers = {}, body }) {
+export function authorize(who, { service = "s3", method, path, query = {}, headers = {}, body }) {
   const date = compactDate(who);
   const hash = body === undefined ? UNSIGNED : sha256(body);
   /** @type {Texts} */
@@ -40,7 +40,7 @@ export function authorize(who, { method, path, query = {}, headers = {}, body })
   const names = Object.keys(signed).sort();
   const lines = names.map((name) => `${name}:${signed[name]}\n`).join("");
   const canonical = [method, path, encodeQuery(query), lines, names.join(";"), hash].join("\n");
-  const { scope, signature } = sign(who, date, canonical);
+  const { scope, signature } = sign(who, date, service, canonical);
   const authorization = `AWS4-HMAC-SHA256 Credential=${who.key}/${scope}, SignedHeaders=${names.join(";")}, Signature=${signature}`;
   return { ...headers, "x-amz-content-sha256": hash, "x-amz-date": date, authorization };
 }
@@ -54,14 +54,14 @@ export function presign(who, { host, path, query = {}, seconds }) {
   const whole = {
     ...query,
     "X-Amz-Algorithm": "AWS4-HMAC-SHA256",
-    "X-Amz-Credential": `${who.key}/${scopeOf(who, date)}`,
+    "X-Amz-Credential": `${who.key}/${scopeOf(who, date, "s3")}`,
     "X-Amz-Date": date,
     "X-Amz-Expires": String(seconds),
     "X-Amz-SignedHeaders": "host",
   };
   const text = encodeQuery(whole);
   const canonical = ["GET", path, text, `host:${host}\n`, "host", UNSIGNED].join("\n");
-  return `${text}&X-Amz-Signature=${sign(who, date, canonical).signature}`;
+  return `${text}&X-Amz-Signature=${sign(who, date, "s3", canonical).signature}`;
 }
 
 /** `YYYYMMDDTHHMMSSZ` by the clock of the node. @param {Credentials} who */
@@ -69,14 +69,14 @@ function compactDate(who) {
   return new Date(Date.now() + who.offsetMs).toISOString().replace(/[-:]|\.\d+/g, "");
 }
 
-/** @param {Credentials} who @param {string} date */
-function scopeOf(who, date) {
-  return `${date.slice(0, 8)}/${who.region}/s3/aws4_request`;
+/** @param {Credentials} who @param {string} date @param {string} service */
+function scopeOf(who, date, service) {
+  return `${date.slice(0, 8)}/${who.region}/${service}/aws4_request`;
 }
 
-/** @param {Credentials} who @param {string} date @param {string} canonical */
-function sign(who, date, canonical) {
-  const scope = scopeOf(who, date);
+/** @param {Credentials} who @param {string} date @param {string} service @param {string} canonical */
+function sign(who, date, service, canonical) {
+  const scope = scopeOf(who, date, service);
   // Browsers send each character of a header value as one byte, not as UTF-8.
   const hash = sha256(Array.from(canonical, (character) => character.charCodeAt(0)));
   const text = ["AWS4-HMAC-SHA256", date, scope, hash].join("\n");

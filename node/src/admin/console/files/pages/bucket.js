@@ -1,6 +1,7 @@
-// One bucket: its objects, who may use it, and its settings.
+// One bucket: its objects and K2V items, who may use it, and its settings.
 
 import { html, Name, useLoad } from "../ui.js";
+import { Items } from "./items.js";
 import { Objects } from "./objects.js";
 import { Settings } from "./settings.js";
 import { Sharing } from "./sharing.js";
@@ -9,8 +10,9 @@ import { Sharing } from "./sharing.js";
 
 const PARTS = [
   { name: "objects", title: "Objects", view: Objects },
-  { name: "sharing", title: "Sharing", view: Sharing },
-  { name: "settings", title: "Settings", view: Settings },
+  { name: "items", title: "K2V items", view: Items },
+  { name: "sharing", title: "Sharing", view: Sharing, isForManagers: true },
+  { name: "settings", title: "Settings", view: Settings, isForManagers: true },
 ];
 
 /** @param {import("../main.js").PageProps} props */
@@ -28,15 +30,12 @@ export function Bucket(props) {
     <header class="page">
       <h1><a href="#/buckets">Buckets</a> / <${Name} text=${bucket} /></h1>
     </header>
-    ${
-      manages &&
-      html`<nav class="tabs" aria-label="Bucket">
-        ${PARTS.map(
-          ({ name, title }) =>
-            html`<a key=${name} href="#/buckets/${bucket}/${name}" aria-current=${name === part?.name ? "page" : null}>${title}</a>`,
-        )}
-      </nav>`
-    }
+    <nav class="tabs" aria-label="Bucket">
+      ${PARTS.filter(({ isForManagers }) => manages || !isForManagers).map(
+        ({ name, title }) =>
+          html`<a key=${name} href="#/buckets/${bucket}/${name}" aria-current=${name === part?.name ? "page" : null}>${title}</a>`,
+      )}
+    </nav>
     ${(known || isFresh) && html`<${part?.view} key=${part?.name} ...${props} bucket=${bucket} mine=${mine} manages=${manages} />`}
   `;
 }
