@@ -1,5 +1,7 @@
 //! The S3 front door: parses and authenticates requests, calls an [`ObjectStore`], shapes the answers.
 //!
+//! It also serves the K2V API ([`front::FrontDoor::serve_k2v`]) from a [`store::items::ItemStore`].
+//!
 //! The crate has two halves that meet in one trait.
 //!
 //! * The *store side* is plain Rust: [`store::ObjectStore`] says what a store does and what it must guarantee;

@@ -159,6 +159,7 @@ impl Metered {
             Content::Stream(stream, _) if length > UNPACED_MAX_BYTES => {
                 answer.content = Content::Stream(self.paced(stream), length);
             }
+            Content::Chunked(stream) => answer.content = Content::Chunked(self.paced(stream)),
             Content::Stream(..) | Content::Short(_) => _ = self.charge(length),
             Content::Empty | Content::Absent(_) | Content::Late(_) => {}
         }

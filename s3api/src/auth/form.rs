@@ -59,7 +59,7 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
             // Older versions of the AWS SDK for .NET end the credential with a slash.
             let trimmed = credential.strip_suffix('/').unwrap_or(credential);
             let (key, scope) = split_credential(trimmed).ok_or_else(|| wrong(malformed.to_owned()))?;
-            if let Some(text) = wrong_in(&scope, date, region) {
+            if let Some(text) = wrong_in(&scope, date, super::Service::S3, region) {
                 return Err(wrong(text));
             }
             (key, Some(scope), signature, policy)

@@ -37,6 +37,23 @@ const MAX_SKEW_SECONDS: i64 = 15 * 60;
 /// The longest life of a presigned URL of Version 4: a week.
 const PRESIGNED_MAX_SECONDS: i64 = 7 * 24 * 3600;
 
+/// The API that a signature is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    S3,
+    K2v,
+}
+
+impl Service {
+    /// Its name in the credential scope.
+    fn name(self) -> &'static str {
+        match self {
+            Service::S3 => "s3",
+            Service::K2v => "k2v",
+        }
+    }
+}
+
 /// A checked request.
 pub(super) struct Authenticated {
     pub(super) caller: Caller,
@@ -50,6 +67,7 @@ pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
     parts: &Parts,
     query: &Query,
     path: &str,
+    service: Service,
     region: &str,
     now: WallTime,
     find: impl FnOnce(AccessKey) -> F,
@@ -62,11 +80,11 @@ pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
             payload: Payload::read(hash, &parts.headers, || None)?,
         });
     };
-    check_claim(&claim, parts, query, region, now)?;
+    check_claim(&claim, parts, query, service, region, now)?;
     let key = AccessKey(claim.access_key().to_owned());
     let unknown = || Fault::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
     let credential = find(key.clone()).await?.ok_or_else(unknown)?;
-    let payload = check_signature(&claim, parts, query, path, &credential.secret)?;
+    let payload = check_signature(&claim, parts, query, path, service, &credential.secret)?;
     Ok(Authenticated {
         caller: Caller::Key(key),
         credential: Some(credential),
@@ -79,18 +97,28 @@ pub(super) fn claimed(parts: &Parts, query: &Query) {
     let Ok(Some(claim)) = scheme::claim(parts, query) else {
         return;
     };
-    let _ = check_claim(&claim, parts, query, "us-east-1", WallTime::from_seconds(0));
-    let secret = Secret("secret".to_owned());
-    let payload = check_signature(&claim, parts, query, parts.uri.path(), &secret);
-    assert!(payload.is_err(), "a signature that nobody made fits");
+    for service in [Service::S3, Service::K2v] {
+        let _ = check_claim(&claim, parts, query, service, "us-east-1", WallTime::from_seconds(0));
+        let secret = Secret("secret".to_owned());
+        let payload = check_signature(&claim, parts, query, parts.uri.path(), service, &secret);
+        assert!(payload.is_err(), "a signature that nobody made fits");
+    }
 }
 
 /// What can be said of a claim without the secret.
-fn check_claim(claim: &AnyClaim, parts: &Parts, query: &Query, region: &str, now: WallTime) -> Result<(), Fault> {
+fn check_claim(
+    claim: &AnyClaim,
+    parts: &Parts,
+    query: &Query,
+    service: Service,
+    region: &str,
+    now: WallTime,
+) -> Result<(), Fault> {
     match claim {
+        AnyClaim::Version2(_) if service == Service::K2v => return Err(scheme::unsupported()),
         AnyClaim::Version2(claim) => claim.check_time(now)?,
         AnyClaim::Version4(claim) => {
-            check_scope(claim, region)?;
+            check_scope(claim, service, region)?;
             check_time(claim, now)?;
         }
     }
@@ -110,6 +138,7 @@ fn check_signature(
     parts: &Parts,
     query: &Query,
     path: &str,
+    service: Service,
     secret: &Secret,
 ) -> Result<Payload, Fault> {
     match claim {
@@ -119,7 +148,7 @@ fn check_signature(
         }
         AnyClaim::Version4(claim) => {
             let hashes = payload_hashes(claim, parts, query)?;
-            let (signed, key) = find_signed(claim, parts, secret, &hashes)?;
+            let (signed, key) = find_signed(claim, parts, service, secret, &hashes)?;
             // A client that opens a presigned URL may demand more of the body than its signer, but not less.
             let demands = std::iter::once(signed).chain(hashes.iter().copied());
             let hash = demands.into_iter().find(|hash| *hash != UNSIGNED).unwrap_or(UNSIGNED);
@@ -129,8 +158,8 @@ fn check_signature(
     }
 }
 
-fn check_scope(claim: &Claim, region: &str) -> Result<(), Fault> {
-    let Some(text) = wrong_in(&claim.scope, &claim.date, region) else {
+fn check_scope(claim: &Claim, service: Service, region: &str) -> Result<(), Fault> {
+    let Some(text) = wrong_in(&claim.scope, &claim.date, service, region) else {
         return Ok(());
     };
     let fault = match claim.place {
@@ -150,15 +179,16 @@ fn check_scope(claim: &Claim, region: &str) -> Result<(), Fault> {
 }
 
 /// What is wrong with what a signature is said to be good for, if anything is.
-fn wrong_in(scope: &Scope, date: &str, region: &str) -> Option<String> {
+fn wrong_in(scope: &Scope, date: &str, expected: Service, region: &str) -> Option<String> {
     let Scope {
         service,
         region: signed,
         date: day,
     } = scope;
-    if service != "s3" {
+    let expected = expected.name();
+    if service != expected {
         Some(format!(
-            "incorrect service \"{service}\". This endpoint belongs to \"s3\"."
+            "incorrect service \"{service}\". This endpoint belongs to \"{expected}\"."
         ))
     } else if signed != region {
         Some(format!("the region '{signed}' is wrong; expecting '{region}'"))
@@ -237,13 +267,19 @@ fn payload_hashes<'r>(claim: &Claim, parts: &'r Parts, query: &'r Query) -> Resu
 fn find_signed<'h>(
     claim: &Claim,
     parts: &Parts,
+    service: Service,
     secret: &Secret,
     hashes: &[&'h str],
 ) -> Result<(&'h str, SigningKey), Fault> {
     let key = SigningKey::derive(secret, &claim.scope);
+    let paths = match service {
+        Service::S3 => signature::s3_paths(parts.uri.path()),
+        // With dot segments removed, a presigned URL would also be valid for other items than the one it names.
+        Service::K2v => signature::k2v_paths(parts.uri.path(), claim.place == Place::Header),
+    };
     let mut expected = None;
     for hash in hashes {
-        for request in signature::canonical_requests(parts, &claim.signed_headers, hash) {
+        for request in signature::canonical_requests(parts, &paths, &claim.signed_headers, hash) {
             let to_sign = signature::string_to_sign(&claim.date, &claim.scope, &request);
             if key.matches(to_sign.as_bytes(), &claim.signature) {
                 return Ok((hash, key));

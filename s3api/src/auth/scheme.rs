@@ -92,7 +92,7 @@ pub(super) fn check_skew(signed: Option<WallTime>, text: &str, now: WallTime) ->
         .field("MaxAllowedSkewMilliseconds", (MAX_SKEW_SECONDS * 1000).to_string()))
 }
 
-fn unsupported() -> Fault {
+pub(super) fn unsupported() -> Fault {
     let text = "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.";
     Fault::with(Code::InvalidRequest, text)
 }

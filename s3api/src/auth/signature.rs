@@ -117,13 +117,49 @@ pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str)
     ["AWS4-HMAC-SHA256", date, &scope.text(), &hash].join("\n")
 }
 
-/// The canonical forms of a request that a client may have signed: with the path coded as the rules say, and with the path
-/// exactly as it was sent, which is what some clients sign; and with tabs as white space, or as they are.
-pub(super) fn canonical_requests(parts: &Parts, signed_headers: &str, payload: &str) -> Vec<String> {
+/// The canonical paths that an S3 client may have signed: encoded as the rules say, or exactly as it was sent.
+pub(super) fn s3_paths(sent: &str) -> Vec<String> {
+    let mut paths = vec![encode(&decode_bytes(sent), b"/")];
+    if paths[0] != sent {
+        paths.push(sent.to_owned());
+    }
+    paths
+}
+
+/// The canonical paths that a K2V client may have signed. As for all services but S3, the path is encoded a second time. SDKs
+/// also remove its dot segments before they sign it, although they send them.
+pub(super) fn k2v_paths(sent: &str, may_be_normalized: bool) -> Vec<String> {
+    let mut paths = vec![encode(sent.as_bytes(), b"/")];
+    if may_be_normalized && sent.split('/').any(is_dot_segment) {
+        paths.push(encode(without_dot_segments(sent).as_bytes(), b"/"));
+    }
+    paths
+}
+
+fn is_dot_segment(segment: &str) -> bool {
+    matches!(segment, "." | "..")
+}
+
+/// RFC 3986, section 5.2.4.
+fn without_dot_segments(path: &str) -> String {
+    let mut kept = Vec::new();
+    for segment in path.split('/').skip(1) {
+        match segment {
+            "." => {}
+            ".." => _ = kept.pop(),
+            _ => kept.push(segment),
+        }
+    }
+    if path.rsplit('/').next().is_some_and(is_dot_segment) {
+        kept.push("");
+    }
+    format!("/{}", kept.join("/"))
+}
+
+/// The canonical forms of a request that a client may have signed: with each of `paths`, and with tabs as white space or as they
+/// are.
+pub(super) fn canonical_requests(parts: &Parts, paths: &[String], signed_headers: &str, payload: &str) -> Vec<String> {
     const BLANKS: [&[char]; 2] = [&[' ', '\t'], &[' ']];
-    let sent = parts.uri.path();
-    let coded = encode(&decode_bytes(sent), b"/");
-    let paths = &[&coded, sent][..if coded == sent { 1 } else { 2 }];
     let query = parts.uri.query().map(canonical_query).unwrap_or_default();
     // Most SDKs collapse all white space, but that for Go only spaces.
     let tabs = parts.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
@@ -221,7 +257,7 @@ mod tests {
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
         let signed = "host;range;x-amz-content-sha256;x-amz-date";
-        let requests = canonical_requests(&parts, signed, empty);
+        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
@@ -239,7 +275,7 @@ mod tests {
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
         let signed = "host;x-amz-content-sha256;x-amz-date";
-        let requests = canonical_requests(&parts, signed, empty);
+        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";

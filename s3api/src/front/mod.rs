@@ -6,6 +6,7 @@
 
 #[doc(hidden)]
 pub mod fuzzing;
+mod k2v;
 mod pages;
 pub mod portal;
 mod serve;
@@ -133,7 +134,7 @@ impl<S: ObjectStore> Door<S> {
     /// Notes what becomes known of the request on the way.
     async fn answer(self: &Arc<Self>, parts: Parts, intake: Intake) -> Result<Answer, Fault> {
         if parts.method == Method::OPTIONS {
-            return self.preflight(&parts).await;
+            return self.preflight(&parts, self.target(&parts)).await;
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let target = self.target(&parts)?;
@@ -146,7 +147,7 @@ impl<S: ObjectStore> Door<S> {
             }
         };
         note(&Caller::Anonymous);
-        let who = auth::authenticate(&parts, &query, &path, &self.config.region, now, find).await?;
+        let who = auth::authenticate(&parts, &query, &path, auth::Service::S3, &self.config.region, now, find).await?;
         note(&who.caller);
         let credential = who.credential.as_ref();
         let parent = self.rate_limit_parent(&who.caller, credential).await?;

@@ -42,13 +42,13 @@ impl<S: ObjectStore> Door<S> {
     }
 
     /// Answers a browser that asks whether a page may send a request. Nobody signs such a question.
-    pub(super) async fn preflight(&self, parts: &Parts) -> Result<Answer, Fault> {
+    pub(super) async fn preflight(&self, parts: &Parts, target: Result<Target, Fault>) -> Result<Answer, Fault> {
         let insufficient = |header: &str| {
             let text = format!("Insufficient information. {header} request header needed.");
             Fault::with(Code::BadRequest, text)
         };
         let page = PageRequest::of(&parts.method, &parts.headers).ok_or_else(|| insufficient("Origin"))?;
-        let target = self.target(parts)?;
+        let target = target?;
         let forbidden = |text: &'static str| {
             let kind = if target.key().is_some() { "OBJECT" } else { "BUCKET" };
             let fault = Fault::with(Code::AccessForbidden, text).field("Method", &page.method);

@@ -1,4 +1,4 @@
-//! A port on which S3 has the paths below `/s3`, and the program around it all others: its own calls and pages.
+//! A port that serves S3 below `/s3`, optionally K2V below `/k2v`, and the calls and pages of the program on all other paths.
 //!
 //! Who sends those is found out as for S3, by signatures of Version 4 in the header. Presigned URLs prove nothing here: they
 //! are made for others, who could use the ones for a bucket with the name of this host for something else. Bearer tokens are
@@ -18,6 +18,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use sha2::{Digest as _, Sha256};
 
 use super::FrontDoor;
+use super::k2v::K2v;
 use super::serve::{Site, serve};
 use crate::auth::source::Arrival;
 use crate::auth::{self, Payload};
@@ -32,9 +33,11 @@ use crate::http::uri::Query;
 use crate::object::hex;
 use crate::s3::config::FrontDoorConfig;
 use crate::store::ObjectStore;
+use crate::store::items::ItemStore;
 
 /// Where S3 is.
 const S3_PREFIX: &str = "/s3";
+const K2V_PREFIX: &str = "/k2v";
 const HASH_HEADER: &str = "x-amz-content-sha256";
 /// The longest body of a request that is not for S3.
 pub const BODY_MAX_BYTES: u64 = 256 << 10;
@@ -156,7 +159,7 @@ impl<S: ObjectStore, P: Pages> Portal<S, P> {
             let stored = self.door.store().credential(&key);
             self.pages.credential(parts, &key, stored).await.map_err(Fault::from)
         };
-        let who = auth::authenticate(parts, &query, path, &self.config().region, now, find).await?;
+        let who = auth::authenticate(parts, &query, path, auth::Service::S3, &self.config().region, now, find).await?;
         let visitor = match who.caller {
             Caller::Key(key) => Visitor::Key(key),
             Caller::Anonymous => Visitor::Stranger,
@@ -184,7 +187,7 @@ impl<S: ObjectStore, P: Pages> Site for Portal<S, P> {
     }
 
     async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
-        if is_for_s3(request.uri().path()) {
+        if is_below(S3_PREFIX, request.uri().path()) {
             let mut response = self.door.handle(request, activity).await;
             keep_apart(response.headers_mut());
             return response;
@@ -223,14 +226,47 @@ impl<S: ObjectStore, P: Pages> Site for Portal<S, P> {
     }
 }
 
+impl<S: ItemStore, P: Pages> Portal<S, P> {
+    /// Like [`Portal::serve`], and also serves the K2V API below `/k2v`. Signatures cover that prefix.
+    pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+        let k2v = K2v::new(&self.door, K2V_PREFIX);
+        let site = WithK2v(self.clone(), k2v.clone());
+        k2v.serve_in(&site, ports, shutdown).await;
+    }
+}
+
+/// A portal that also serves K2V.
+struct WithK2v<S, P>(Portal<S, P>, K2v<S>);
+
+impl<S: ItemStore, P: Pages> Site for WithK2v<S, P> {
+    fn config(&self) -> &FrontDoorConfig {
+        self.0.config()
+    }
+
+    async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+        if !is_below(K2V_PREFIX, request.uri().path()) {
+            return self.0.answer(request, activity).await;
+        }
+        let mut response = self.1.answer(request, activity).await;
+        keep_apart(response.headers_mut());
+        response
+    }
+}
+
+impl<S, P: Clone> Clone for WithK2v<S, P> {
+    fn clone(&self) -> WithK2v<S, P> {
+        WithK2v(self.0.clone(), self.1.clone())
+    }
+}
+
 /// What people store is shown on the site of the pages, and must not act for them.
 fn keep_apart(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
-fn is_for_s3(path: &str) -> bool {
-    let below = path.strip_prefix(S3_PREFIX);
+fn is_below(prefix: &str, path: &str) -> bool {
+    let below = path.strip_prefix(prefix);
     below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
 }
 

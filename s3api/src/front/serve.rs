@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -23,7 +23,7 @@ use tracing::warn;
 
 use super::FrontDoor;
 use crate::http::answer::ResponseBody;
-use crate::http::connection::activity::Activity;
+use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::downloads;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
@@ -33,7 +33,7 @@ use crate::s3::config::FrontDoorConfig;
 use crate::store::ObjectStore;
 
 /// The most headers of a request.
-const HEADERS_MAX: usize = 200;
+pub(super) const HEADERS_MAX: usize = 200;
 /// How long to wait when the system has no file handles left, or no connection can be spared for a new one.
 const RETRY_MS: u64 = 100;
 /// How long the orderly end of an overdue connection may take.
@@ -55,6 +55,20 @@ pub(crate) trait Site: Clone + Send + Sync + 'static {
         request: Request<Incoming>,
         activity: &Activity,
     ) -> impl Future<Output = Response<ResponseBody>> + Send;
+
+    /// Serves the requests of one connection.
+    fn converse<C>(
+        &self,
+        connection: C,
+        peer: Peer,
+        activity: Activity,
+        shutdown: impl Future<Output = ()> + Send,
+    ) -> impl Future<Output = ()> + Send
+    where
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        converse(self, connection, peer, activity, shutdown)
+    }
 }
 
 /// The connections of one port.
@@ -127,28 +141,45 @@ async fn welcome(
     stream: TcpStream,
     certificates: Option<Certificates>,
     activity: Activity,
-    shutdown: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send,
 ) {
     let peer = Peer::of(&stream);
     let Some(certificates) = certificates else {
-        return converse(site, stream, peer, activity, shutdown).await;
+        return site.converse(stream, peer, activity, shutdown).await;
     };
-    let shutdown = shutdown.shared();
-    let stopped = shutdown.clone();
-    let accepted = tokio::select! {
-        accepted = certificates.accept(stream) => accepted,
+    // Boxed, so that a plain connection does not carry the state of TLS.
+    Box::pin(async move {
+        let shutdown = shutdown.shared();
+        let handshake = Box::pin(before_first_request(
+            certificates.accept(stream),
+            &activity,
+            shutdown.clone(),
+        ));
+        let Some(stream) = handshake.await.flatten().map(Box::new) else {
+            return;
+        };
+        let peer = peer.with_tls(stream.get_ref().1.protocol_version());
+        site.converse(stream, peer, activity, shutdown).await;
+    })
+    .await;
+}
+
+/// Runs a step that precedes the first request of a connection. Returns `None` if the connection must be closed instead.
+pub(super) async fn before_first_request<T>(
+    step: impl Future<Output = T>,
+    activity: &Activity,
+    shutdown: impl Future<Output = ()>,
+) -> Option<T> {
+    tokio::select! {
+        result = step => Some(result),
         // The time for the first request runs already.
         () = activity.overdue() => None,
         () = activity.dismissed() => None,
-        () = async { stopped.await; sleep(Duration::from_millis(LAST_REQUEST_MS)).await } => None,
-    };
-    if let Some(stream) = accepted {
-        let peer = peer.with_tls(stream.get_ref().1.protocol_version());
-        converse(site, stream, peer, activity, shutdown).await;
+        () = async { shutdown.await; sleep(Duration::from_millis(LAST_REQUEST_MS)).await } => None,
     }
 }
 
-async fn converse<C>(
+pub(super) async fn converse<C>(
     site: &impl Site,
     connection: C,
     peer: Peer,
@@ -164,19 +195,47 @@ async fn converse<C>(
         async move {
             let version = request.version();
             let open = activity.open(version);
-            let mut response = site.answer(request, &activity).await;
-            if activity.has_to_say_that_it_leaves(version) {
-                response
-                    .headers_mut()
-                    .insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            Ok::<_, Infallible>(open.until_the_end_of(response))
+            let response = site.answer(request, &activity).await;
+            Ok::<_, Infallible>(hand_over(response, version, &activity, open))
         }
     });
     let config = site.config();
     let builder = builder(config);
     let socket = Socket::new(connection, activity.clone());
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+    let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+    supervise(
+        connection,
+        |connection| connection.graceful_shutdown(),
+        config,
+        &activity,
+        shutdown,
+    )
+    .await;
+}
+
+/// Prepares a response for the HTTP library. Its request stays open until the body has been sent.
+pub(super) fn hand_over(
+    mut response: Response<ResponseBody>,
+    version: Version,
+    activity: &Activity,
+    open: OpenRequest,
+) -> Response<OpenBody<ResponseBody>> {
+    if activity.has_to_say_that_it_leaves(version) {
+        response
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    open.until_the_end_of(response)
+}
+
+/// Drives a connection of the HTTP library until it ends, times out, is evicted or is shut down.
+pub(super) async fn supervise<C: Future>(
+    mut connection: Pin<&mut C>,
+    close_gracefully: impl FnOnce(Pin<&mut C>),
+    config: &FrontDoorConfig,
+    activity: &Activity,
+    shutdown: impl Future<Output = ()>,
+) {
     let grace_ms = tokio::select! {
         // What goes wrong on a connection concerns its client alone, who knows.
         _ = connection.as_mut() => return,
@@ -193,7 +252,7 @@ async fn converse<C>(
             config.shutdown_grace_ms - last_ms
         }
     };
-    connection.as_mut().graceful_shutdown();
+    close_gracefully(connection.as_mut());
     let _ = timeout(Duration::from_millis(grace_ms), connection).await;
 }
 

@@ -40,6 +40,8 @@ pub(crate) enum Content {
     Short(Bytes),
     /// A long body of known length.
     Stream(ByteStream, u64),
+    /// A long body of unknown length.
+    Chunked(ByteStream),
     /// A document that is still to come.
     Late(Work),
 }
@@ -95,7 +97,7 @@ impl Answer {
     /// How long the body is, as far as that is known.
     pub(crate) fn body_bytes(&self) -> u64 {
         match &self.content {
-            Content::Empty | Content::Absent(_) | Content::Late(_) => 0,
+            Content::Empty | Content::Absent(_) | Content::Chunked(_) | Content::Late(_) => 0,
             Content::Short(bytes) => bytes.len() as u64,
             Content::Stream(_, length) => *length,
         }
@@ -107,6 +109,7 @@ impl Answer {
             Content::Absent(length) => (Some(length), empty()),
             Content::Short(bytes) => (Some(bytes.len() as u64), short(bytes)),
             Content::Stream(stream, length) => (Some(length), long(stream)),
+            Content::Chunked(stream) => (None, long(stream)),
             Content::Late(work) => (None, long(late::document(work, occasion))),
         };
         let mut response = Response::new(body);
@@ -122,6 +125,15 @@ impl Answer {
 
 /// Makes the response to a request.
 pub(crate) fn respond(result: Result<Answer, Fault>, occasion: Occasion) -> Response<ResponseBody> {
+    respond_with(result, occasion, describe)
+}
+
+/// Like [`respond`], for an API with its own error format.
+pub(crate) fn respond_with(
+    result: Result<Answer, Fault>,
+    occasion: Occasion,
+    describe: impl FnOnce(Fault, &Occasion) -> Answer,
+) -> Response<ResponseBody> {
     occasion.report(&result);
     let request_id = HeaderValue::from_str(&occasion.request_id);
     let answer = result.unwrap_or_else(|fault| describe(fault, &occasion));

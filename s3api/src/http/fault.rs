@@ -27,7 +27,7 @@ pub(crate) struct Fault {
 /// apart.
 macro_rules! codes {
     ($($name:ident, $status:ident, $message:literal;)*) => {
-        /// The error codes of S3 that we use.
+        /// The error codes of S3 and K2V that we use.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Code { $($name,)* }
 
@@ -82,6 +82,7 @@ codes! {
     InvalidBucketState, CONFLICT, "The request is not valid for the current state of the bucket.";
     InvalidDigest, BAD_REQUEST, "The Content-MD5 or checksum value that you specified is not valid.";
     InvalidEncryptionAlgorithmError, BAD_REQUEST, "The encryption request that you specified is not valid. The valid value is AES256.";
+    InvalidNonMonotonicRead, BAD_REQUEST, "X-Garage-Non-Monotonic-Read must be true or false.";
     InvalidPart, BAD_REQUEST, "One or more of the specified parts could not be found. The part might not have been uploaded, or the specified entity tag might not have matched the part's entity tag.";
     InvalidPartNumber, RANGE_NOT_SATISFIABLE, "The requested partnumber is not satisfiable.";
     InvalidPartOrder, BAD_REQUEST, "The list of parts was not in ascending order. The parts list must be specified in order by part number.";
@@ -119,6 +120,7 @@ codes! {
     NoSuchUpload, NOT_FOUND, "The specified multipart upload does not exist. The upload ID might be invalid, or the multipart upload might have been aborted or completed.";
     NoSuchVersion, NOT_FOUND, "The specified version does not exist.";
     NoSuchWebsiteConfiguration, NOT_FOUND, "The specified bucket does not have a website configuration.";
+    NotAcceptable, NOT_ACCEPTABLE, "The Accept header must allow application/json or application/octet-stream.";
     NotImplemented, NOT_IMPLEMENTED, "A header or query parameter that you provided implies functionality that is not implemented.";
     NotModified, NOT_MODIFIED, "Not Modified";
     ObjectLockConfigurationNotFoundError, NOT_FOUND, "Object Lock configuration does not exist for this bucket.";

@@ -255,6 +255,23 @@ impl<'c> Gate<'c> {
         }
     }
 
+    /// Rejects the call unless its key owns the bucket or was granted `right`, and the policy does not deny `action`.
+    pub(crate) fn require_grant(
+        &self,
+        action: &'static str,
+        right: Action,
+        key: Option<&ObjectKey>,
+    ) -> Result<(), Fault> {
+        let verdict = match access(&self.call.caller, &self.bucket).allows(right) {
+            true => self.question(self.permission(action, right, key), Subject::None, None),
+            false => Verdict::Refused(Refusal::Denied("the key has no grant for the request".to_owned())),
+        };
+        match verdict {
+            Verdict::Allowed => Ok(()),
+            Verdict::Refused(_) | Verdict::Depends => Err(self.refuse(action, key, &verdict)),
+        }
+    }
+
     /// Whether the call may do `action` besides, without a word in the log if not.
     pub(crate) async fn allows<S: ObjectStore>(
         &self,

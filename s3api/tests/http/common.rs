@@ -22,6 +22,12 @@ pub(crate) const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 /// A second key, which may not create buckets.
 pub(crate) const GUEST: &str = "GUEST";
 
+#[derive(Clone, Copy)]
+pub(crate) enum Service {
+    S3,
+    K2v,
+}
+
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     pub(crate) door: FrontDoor<MemoryStore>,
@@ -44,18 +50,26 @@ impl Server {
             clock: Arc::new(|| WallTime::from_seconds(NOW)),
             ..config
         };
-        let door = FrontDoor::new(store, config);
+        Server::listen(FrontDoor::new(store, config), Service::S3).await
+    }
+
+    /// A K2V server for the same store.
+    pub(crate) async fn k2v(&self) -> Server {
+        Server::listen(self.door.clone(), Service::K2v).await
+    }
+
+    async fn listen(door: FrontDoor<MemoryStore>, service: Service) -> Server {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
         let serving = door.clone();
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
         let task = tokio::spawn(async move {
-            serving
-                .serve(vec![listener], async {
-                    let _ = stopped.await;
-                })
-                .await;
+            let shutdown = async { _ = stopped.await };
+            match service {
+                Service::S3 => serving.serve(vec![listener], shutdown).await,
+                Service::K2v => serving.serve_k2v(vec![listener.into()], shutdown).await,
+            }
         });
         Server {
             address,
@@ -114,6 +128,9 @@ pub(crate) struct Call {
     pub(crate) key: String,
     pub(crate) secret: String,
     pub(crate) region: String,
+    pub(crate) service: Service,
+    /// The canonical path, if it is not the path that is sent.
+    pub(crate) signed_path: Option<String>,
     pub(crate) date: String,
     pub(crate) anonymous: bool,
 }
@@ -130,6 +147,8 @@ impl Call {
             key: KEY.to_owned(),
             secret: SECRET.to_owned(),
             region: "us-east-1".to_owned(),
+            service: Service::S3,
+            signed_path: None,
             date: NOW_COMPACT.to_owned(),
             anonymous: false,
         }
@@ -166,13 +185,23 @@ impl Call {
         self
     }
 
+    fn service(&self) -> &'static str {
+        match self.service {
+            Service::S3 => "s3",
+            Service::K2v => "k2v",
+        }
+    }
+
     fn scope(&self) -> String {
-        format!("{}/{}/s3/aws4_request", &self.date[..8], self.region)
+        format!("{}/{}/{}/aws4_request", &self.date[..8], self.region, self.service())
     }
 
     fn signing_key(&self) -> Vec<u8> {
         let date = hmac(format!("AWS4{}", self.secret).as_bytes(), &self.date.as_bytes()[..8]);
-        hmac(&hmac(&hmac(&date, self.region.as_bytes()), b"s3"), b"aws4_request")
+        hmac(
+            &hmac(&hmac(&date, self.region.as_bytes()), self.service().as_bytes()),
+            b"aws4_request",
+        )
     }
 
     pub(crate) fn sign_text(&self, text: &str) -> String {
@@ -180,7 +209,7 @@ impl Call {
     }
 
     fn signature(&self, query: &str, headers: &[(String, String)], hash: &str) -> String {
-        let path = self.path.split('?').next().unwrap();
+        let path = self.signed_path.as_deref().or(self.path.split('?').next()).unwrap();
         let lines: String = headers
             .iter()
             .map(|(name, value)| format!("{name}:{}\n", value.trim()))
@@ -191,7 +220,7 @@ impl Call {
     }
 
     /// All headers in order, with the signature; also the signature by itself.
-    fn signed(&self, host: &str) -> (Vec<(String, String)>, String) {
+    pub(crate) fn signed(&self, host: &str) -> (Vec<(String, String)>, String) {
         let mut headers: Vec<(String, String)> = self
             .headers
             .iter()

@@ -6,6 +6,7 @@ mod checksums;
 mod common;
 mod connections;
 mod forms;
+mod k2v;
 mod listings;
 mod log;
 mod objects;

@@ -116,6 +116,11 @@ impl Activity {
         self.state().blocked = true;
     }
 
+    /// Whether the last write is still waiting for the client to read.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.state().blocked
+    }
+
     /// A request begins.
     pub(crate) fn open(&self, version: Version) -> OpenRequest {
         self.state().open(version);

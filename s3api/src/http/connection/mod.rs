@@ -6,6 +6,7 @@ pub mod network;
 pub(crate) mod peer;
 pub mod port;
 pub mod proxy;
+pub(crate) mod rewind;
 pub(crate) mod socket;
 pub mod tls;
 pub(crate) mod yielding;

@@ -49,6 +49,10 @@ impl<C> Socket<C> {
         }
     }
 
+    pub(crate) fn into_inner(self) -> C {
+        self.connection
+    }
+
     fn told(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending => self.activity.blocked(),

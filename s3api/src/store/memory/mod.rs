@@ -4,6 +4,7 @@
 
 mod annotations;
 mod history;
+mod items;
 mod operations;
 mod state;
 
@@ -13,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::sync::{RwLock, RwLockWriteGuard};
+use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 
 use super::ObjectReader;
 use crate::body::{Body, ByteStream, stream_of};
@@ -32,6 +33,8 @@ pub struct MemoryStore {
     state: Mutex<State>,
     /// The writer of this lock holds up parts, copies and completions.
     pace: RwLock<()>,
+    /// Notifies polls of every write to an item.
+    item_writes: watch::Sender<()>,
 }
 
 /// An opened object.
@@ -47,6 +50,7 @@ impl MemoryStore {
         let store = MemoryStore {
             state: Mutex::default(),
             pace: RwLock::default(),
+            item_writes: watch::Sender::new(()),
         };
         store.rotate(DEFAULT_KEY);
         store

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::history::History;
+use super::items::Items;
 use crate::access::owner_of;
 use crate::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, Caller, Credential, access};
 use crate::encryption::{BodyKey, SecretKey, Stream};
@@ -38,6 +39,7 @@ pub(crate) struct Bucket {
     pub(crate) info: BucketInfo,
     pub(crate) settings: Arc<Settings>,
     pub(super) objects: BTreeMap<ObjectKey, History>,
+    pub(super) items: Items,
     pub(crate) uploads: BTreeMap<(ObjectKey, UploadId), Upload>,
     completed: BTreeMap<(ObjectKey, UploadId), (Completion, ObjectInfo)>,
 }
@@ -97,6 +99,7 @@ impl State {
             info: info.clone(),
             settings: Arc::default(),
             objects: BTreeMap::new(),
+            items: Items::default(),
             uploads: BTreeMap::new(),
             completed: BTreeMap::new(),
         };
@@ -106,7 +109,7 @@ impl State {
 
     pub(crate) fn delete_bucket(&mut self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let found = self.bucket(bucket)?;
-        if !found.objects.is_empty() {
+        if !found.objects.is_empty() || found.items.has_live_value() {
             return Err(StoreError::BucketNotEmpty);
         }
         self.buckets.remove(&bucket.name);

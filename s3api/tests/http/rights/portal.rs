@@ -46,7 +46,11 @@ async fn portal() -> Server {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     server.address = listener.local_addr().unwrap();
     #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
-    tokio::spawn(async move { portal.serve(vec![Port::from(listener)], std::future::pending()).await });
+    tokio::spawn(async move {
+        portal
+            .serve_with_k2v(vec![Port::from(listener)], std::future::pending())
+            .await
+    });
     server.put("/s3/bucket", "").await.expect(200, "");
     server
 }
@@ -100,4 +104,15 @@ async fn pages_are_told_who_asks() {
         );
     }
     assert_eq!(said(&server.get("/s3x").await), (200, format!("{key} /s3x ")));
+}
+
+#[tokio::test]
+async fn k2v_is_below_its_own_prefix() {
+    let server = portal().await;
+    let path = "/k2v/bucket/p?sort_key=s";
+    let written = crate::k2v::call("PUT", path).body("a").send(&server).await;
+    assert_eq!(written.status, 204);
+    let read = crate::k2v::call("GET", path).send(&server).await;
+    assert_eq!(said(&read), (200, r#"["YQ=="]"#.to_owned()));
+    assert_eq!(read.header("content-security-policy"), Some("sandbox"));
 }

@@ -1,0 +1,305 @@
+//! InsertBatch, ReadBatch and DeleteBatch. Every entry is validated and authorised before the first one is executed.
+//!
+//! Unknown fields are rejected: a misspelt `v` would delete an item, and a misspelt `prefix` a whole partition.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use super::Outcome;
+use super::call::{BatchGate, Permission, read_body};
+use super::input::{check_key, check_length, check_read_mode, check_token, in_entry, invalid, key_range, parse_batch};
+use super::item::write_all;
+use super::json::{self, Document, RangeItem};
+use super::range::Cursor;
+use crate::bucket::{Action, BucketInfo};
+use crate::error::StoreError;
+use crate::http::fault::Fault;
+use crate::s3::call::Call;
+use crate::s3::door::Door;
+use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, RangePage};
+
+const BODY_MAX_BYTES: usize = 16 << 20;
+/// The most entries of an InsertBatch or a DeleteBatch.
+const WRITES_MAX: usize = 10_000;
+/// The most entries of a ReadBatch. Mail clients read every message of a mailbox with one search each.
+const SEARCHES_MAX: usize = 100_000;
+/// The number of searches that run concurrently. A response holds one page for each of them.
+const CONCURRENT_SEARCHES: usize = 64;
+const CONCURRENT_DELETIONS: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Insertion {
+    pk: String,
+    sk: String,
+    ct: Option<String>,
+    v: Option<String>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Search {
+    partition_key: String,
+    prefix: Option<String>,
+    start: Option<String>,
+    end: Option<String>,
+    limit: Option<u64>,
+    #[serde(default)]
+    reverse: bool,
+    #[serde(default)]
+    single_item: bool,
+    #[serde(default)]
+    conflicts_only: bool,
+    #[serde(default)]
+    tombstones: bool,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Deletion {
+    partition_key: String,
+    prefix: Option<String>,
+    start: Option<String>,
+    end: Option<String>,
+    #[serde(default)]
+    single_item: bool,
+    #[serde(skip_deserializing)]
+    deleted_items: usize,
+}
+
+/// A validated search and its progress.
+struct Scan {
+    search: Search,
+    cursor: Cursor,
+}
+
+/// The response to ReadBatch.
+struct Results<S> {
+    door: Arc<Door<S>>,
+    bucket: BucketInfo,
+    /// The searches that have not started.
+    queued: std::vec::IntoIter<Scan>,
+    /// The searches that precede them, with their first pages.
+    started: VecDeque<(Scan, RangePage<Item>)>,
+    /// The search that is partly written.
+    current: Option<Scan>,
+    is_first: bool,
+}
+
+pub(super) async fn insert<S: ItemStore>(door: &Door<S>, mut call: Call) -> Result<Outcome, Fault> {
+    let body = call.take_body();
+    let gate = BatchGate::new(door, &call, Action::Write).await?;
+    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+    let writes = validate(parse_batch(&body, WRITES_MAX)?, Insertion::into_write)?;
+    let bucket = gate.authorize(writes.iter().map(|write| match write.value {
+        Some(_) => (Permission::Insert, write.key.partition.as_str()),
+        None => (Permission::Delete, write.key.partition.as_str()),
+    }))?;
+    write_all(door, &bucket, writes).await
+}
+
+pub(super) async fn read<S: ItemStore>(door: &Arc<Door<S>>, mut call: Call) -> Result<Outcome, Fault> {
+    let body = call.take_body();
+    let gate = BatchGate::new(door, &call, Action::Read).await?;
+    check_read_mode(&call.headers)?;
+    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+    let scans = validate(parse_batch(&body, SEARCHES_MAX)?, Scan::new)?;
+    if scans.is_empty() {
+        return Ok(Outcome::Answer(json::answer(&[(); 0])));
+    }
+    let results = Results {
+        door: Arc::clone(door),
+        bucket: gate.authorize(scans.iter().map(|scan| (Permission::Read, scan.partition())))?,
+        queued: scans.into_iter(),
+        started: VecDeque::new(),
+        current: None,
+        is_first: true,
+    };
+    json::stream(results).await.map(Outcome::Answer)
+}
+
+pub(super) async fn delete<S: ItemStore>(door: &Door<S>, mut call: Call) -> Result<Outcome, Fault> {
+    let body = call.take_body();
+    let gate = BatchGate::new(door, &call, Action::Write).await?;
+    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+    let mut deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
+    let mut scans = validate(deletions.iter().map(Deletion::search).collect(), Scan::new)?;
+    let bucket = gate.authorize(scans.iter().map(|scan| (Permission::Delete, scan.partition())))?;
+    let mut counts = Vec::new();
+    for group in scans.chunks_mut(CONCURRENT_DELETIONS) {
+        let running: Vec<_> = group.iter_mut().map(|scan| scan.delete(&door.store, &bucket)).collect();
+        counts.extend(try_join_all(running).await?);
+    }
+    for (deletion, count) in deletions.iter_mut().zip(counts) {
+        deletion.deleted_items = count;
+    }
+    Ok(Outcome::Answer(json::answer(&deletions)))
+}
+
+fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, Fault>) -> Result<Vec<U>, Fault> {
+    let entries = entries.into_iter().enumerate();
+    entries
+        .map(|(index, entry)| check(entry).map_err(in_entry(index)))
+        .collect()
+}
+
+impl Insertion {
+    fn into_write(self) -> Result<ItemWrite, Fault> {
+        check_key("partition key", &self.pk)?;
+        check_key("sort key", &self.sk)?;
+        check_token(self.ct.as_deref())?;
+        let value = self.v.map(|text| base64_simd::STANDARD.decode_to_vec(text)).transpose();
+        let value = value.map_err(|_| invalid("The value must be standard Base64 with padding."))?;
+        check_length("value", value.as_ref().map_or(0, Vec::len), ITEM_VALUE_MAX_BYTES)?;
+        Ok(ItemWrite {
+            key: ItemKey {
+                partition: self.pk,
+                sort: self.sk,
+            },
+            token: self.ct,
+            value: value.map(Bytes::from),
+        })
+    }
+}
+
+impl Deletion {
+    /// The search for the items to delete.
+    fn search(&self) -> Search {
+        Search {
+            partition_key: self.partition_key.clone(),
+            prefix: self.prefix.clone(),
+            start: self.start.clone(),
+            end: self.end.clone(),
+            limit: None,
+            reverse: false,
+            single_item: self.single_item,
+            conflicts_only: false,
+            tombstones: false,
+        }
+    }
+}
+
+impl Search {
+    fn range(&self) -> Result<KeyRange, Fault> {
+        check_key("partition key", &self.partition_key)?;
+        if self.single_item {
+            if self.prefix.is_some() || self.end.is_some() || self.limit.is_some() || self.reverse {
+                return Err(invalid(
+                    "singleItem cannot be combined with prefix, end, limit or reverse.",
+                ));
+            }
+            let missing = || invalid("singleItem requires the sort key in start.");
+            check_key("sort key", self.start.as_deref().ok_or_else(missing)?)?;
+        }
+        key_range(
+            self.prefix.as_deref(),
+            self.start.as_deref(),
+            self.end.as_deref(),
+            self.reverse,
+        )
+    }
+
+    fn matches(&self, item: &Item) -> bool {
+        (self.tombstones || item.is_live()) && (!self.conflicts_only || item.values.len() > 1)
+    }
+}
+
+impl Scan {
+    fn new(search: Search) -> Result<Scan, Fault> {
+        let cursor = Cursor::new(search.range()?, search.limit);
+        Ok(Scan { search, cursor })
+    }
+
+    fn partition(&self) -> &str {
+        &self.search.partition_key
+    }
+
+    fn key(&self, sort: String) -> ItemKey {
+        let partition = self.partition().to_owned();
+        ItemKey { partition, sort }
+    }
+
+    /// Reads the matching items of the next page.
+    async fn read_page<S: ItemStore>(&self, store: &S, bucket: &BucketInfo) -> Result<RangePage<Item>, StoreError> {
+        let Cursor { range, page_limit, .. } = &self.cursor;
+        let mut page = match range.start.as_ref().filter(|_| self.search.single_item) {
+            Some(sort) => {
+                let key = self.key(sort.clone());
+                let item = store.read_item(bucket, &key).await?;
+                RangePage {
+                    entries: item.map(|item| (key.sort, item)).into_iter().collect(),
+                    next: None,
+                }
+            }
+            None => store.read_items(bucket, self.partition(), range, *page_limit).await?,
+        };
+        page.entries.retain(|(_, item)| self.search.matches(item));
+        Ok(page)
+    }
+
+    /// Deletes the values that the scan reads, and returns the number of items. A concurrent write survives.
+    async fn delete<S: ItemStore>(&mut self, store: &S, bucket: &BucketInfo) -> Result<usize, StoreError> {
+        let mut deleted = 0;
+        loop {
+            let page = self.read_page(store, bucket).await?;
+            let tombstones = page.entries.into_iter().map(|(sort, item)| ItemWrite {
+                key: self.key(sort),
+                token: Some(item.token),
+                value: None,
+            });
+            let tombstones: Vec<ItemWrite> = tombstones.collect();
+            deleted += tombstones.len();
+            if !tombstones.is_empty() {
+                store.write_items(bucket, tombstones).await?;
+            }
+            if page.next.is_none() {
+                return Ok(deleted);
+            }
+            self.cursor.range.start = page.next;
+        }
+    }
+}
+
+impl<S: ItemStore> Results<S> {
+    /// Reads the first pages of the next searches. All reads finish before anything is sent, because a slow client would
+    /// otherwise leave some of them suspended beyond their deadlines.
+    async fn start_searches(&mut self) -> Result<(), StoreError> {
+        let scans: Vec<Scan> = self.queued.by_ref().take(CONCURRENT_SEARCHES).collect();
+        let reads: Vec<_> = scans
+            .iter()
+            .map(|scan| scan.read_page(&self.door.store, &self.bucket))
+            .collect();
+        let pages = try_join_all(reads).await?;
+        self.started = scans.into_iter().zip(pages).collect();
+        Ok(())
+    }
+}
+
+impl<S: ItemStore> Document for Results<S> {
+    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        let (mut scan, page) = if let Some(scan) = self.current.take() {
+            let page = scan.read_page(&self.door.store, &self.bucket).await?;
+            (scan, page)
+        } else {
+            if self.started.is_empty() {
+                self.start_searches().await?;
+            }
+            let Some((scan, page)) = self.started.pop_front() else {
+                out.push(b']');
+                return Ok(true);
+            };
+            out.push(if std::mem::take(&mut self.is_first) { b'[' } else { b',' });
+            json::open_array_field(out, &scan.search, "items");
+            (scan, page)
+        };
+        let write_item = |out: &mut Vec<u8>, key: &str, item: &Item| json::write(out, &RangeItem::new(key, item));
+        if !scan.cursor.write_page(out, page, write_item) {
+            self.current = Some(scan);
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,95 @@
+//! Authorisation of K2V requests, and access to their bodies.
+//!
+//! A key must own the bucket or have a grant. Policies, ACLs and public access were written for objects, so they never allow a
+//! K2V request. A `Deny` does apply, with the partition key in place of the object key.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::input::invalid;
+use super::route::partition_resource;
+use crate::auth::source::Arrival;
+use crate::bucket::{Action, BucketInfo};
+use crate::http::fault::{Code, Fault};
+use crate::s3::call::Call;
+use crate::s3::door::Door;
+use crate::s3::gate::Gate;
+use crate::store::ObjectStore;
+
+/// What a request does with items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Permission {
+    List,
+    Read,
+    Insert,
+    Delete,
+}
+
+impl Permission {
+    /// The action in a bucket policy.
+    fn action(self) -> &'static str {
+        match self {
+            Permission::List => "ListBucket",
+            Permission::Read => "GetObject",
+            Permission::Insert => "PutObject",
+            Permission::Delete => "DeleteObject",
+        }
+    }
+
+    fn grant(self) -> Action {
+        match self {
+            Permission::List | Permission::Read => Action::Read,
+            Permission::Insert | Permission::Delete => Action::Write,
+        }
+    }
+}
+
+/// Returns the bucket if the caller has the permission for the path of the request.
+pub(super) async fn authorize<S: ObjectStore>(
+    door: &Door<S>,
+    call: &Call,
+    permission: Permission,
+) -> Result<BucketInfo, Fault> {
+    let gate = call.gate(door).await?;
+    gate.require_grant(permission.action(), permission.grant(), call.target.key())?;
+    Ok(gate.bucket)
+}
+
+/// A batch request whose caller has the grant, but whose entries have not been authorised yet.
+pub(super) struct BatchGate<'c>(Gate<'c>);
+
+impl<'c> BatchGate<'c> {
+    /// Rejects a caller without the grant, before the body is read.
+    pub(super) async fn new<S: ObjectStore>(
+        door: &Door<S>,
+        call: &'c Call,
+        grant: Action,
+    ) -> Result<BatchGate<'c>, Fault> {
+        let gate = call.gate(door).await?;
+        // No policy has an action with the name of a batch operation.
+        gate.require_grant(call.body.intake.notes.operation_name(), grant, None)?;
+        Ok(BatchGate(gate))
+    }
+
+    /// Returns the bucket if the caller has every permission for its partition key.
+    pub(super) fn authorize<'p>(self, needs: impl Iterator<Item = (Permission, &'p str)>) -> Result<BucketInfo, Fault> {
+        if self.0.rules().known_policy().is_some() {
+            for (permission, partition) in needs.collect::<BTreeSet<_>>() {
+                let resource = partition_resource(partition)?;
+                self.0
+                    .require_grant(permission.action(), permission.grant(), Some(&resource))?;
+            }
+        }
+        Ok(self.0.bucket)
+    }
+}
+
+/// Reads a body that was taken from `call`. It counts against the memory limit for request bodies until it is dropped.
+pub(super) async fn read_body(body: Arrival, call: &Call, limit_bytes: usize) -> Result<Bytes, Fault> {
+    let read = body.document(&call.headers, limit_bytes as u64).await;
+    read.map_err(|fault| match fault.code == Code::MaxMessageLengthExceeded {
+        true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
+        false => fault,
+    })
+}

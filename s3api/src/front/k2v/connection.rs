@@ -1,0 +1,187 @@
+//! Connections of the K2V port, which are parked while a poll waits.
+//!
+//! The HTTP library keeps more than 16 KiB of buffers for each HTTP/1 connection, and they cannot be made smaller. While a poll
+//! waits, the connection is therefore taken out of the library, and only its socket is kept. When the response is ready, the
+//! socket is handed back with a placeholder request in front of its input, and the library sends the response to that request.
+//! Polls over HTTP/2 share their connection and are not parked.
+
+use std::convert::Infallible;
+use std::future::{pending, poll_fn, ready};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::header::CONNECTION;
+use hyper::server::conn::http1;
+use hyper::service::Service;
+use hyper::{Request, Response, Version};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+
+use super::{K2v, Progress};
+use crate::front::serve::{self, HEADERS_MAX, Site as _, before_first_request, hand_over, supervise};
+use crate::http::answer::ResponseBody;
+use crate::http::connection::activity::{Activity, OpenBody};
+use crate::http::connection::peer::Peer;
+use crate::http::connection::rewind::Rewind;
+use crate::http::connection::socket::Socket;
+use crate::store::items::ItemStore;
+
+/// How the preface of HTTP/2 starts. No request of HTTP/1 has this method.
+const HTTP_2_PREFACE: &[u8] = b"PRI";
+/// How much pipelined input is read from a parked connection in order to notice that the client has disconnected.
+const READ_AHEAD_MAX_BYTES: usize = 8 << 10;
+
+type OpenResponse = Response<OpenBody<ResponseBody>>;
+
+/// A poll that is waiting.
+struct Parked {
+    response: BoxFuture<'static, OpenResponse>,
+    /// A request with the same version and keep-alive behaviour as the poll.
+    placeholder: &'static str,
+}
+
+/// Serves requests from one instance of the library's connection.
+struct Session<S> {
+    site: K2v<S>,
+    peer: Peer,
+    activity: Activity,
+    /// The response to the placeholder, if the connection was parked.
+    resumed: Mutex<Option<Box<OpenResponse>>>,
+    parked: Arc<Mutex<Option<Parked>>>,
+}
+
+/// Serves the requests of one connection.
+pub(super) async fn converse<S: ItemStore, C>(
+    site: &K2v<S>,
+    connection: C,
+    peer: Peer,
+    activity: Activity,
+    shutdown: impl Future<Output = ()> + Send,
+) where
+    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    // The futures of all states but the parked one are boxed, so that they take no memory in that state.
+    let (mut connection, shutdown) = (Rewind::new(connection), shutdown.shared());
+    let start = connection.peek(HTTP_2_PREFACE.len());
+    let start = Box::pin(before_first_request(start, &activity, shutdown.clone())).await;
+    match start.flatten().map(|start| start.starts_with(HTTP_2_PREFACE)) {
+        None => return,
+        Some(true) => return Box::pin(serve::converse(site, connection, peer, activity, shutdown)).await,
+        Some(false) => {}
+    }
+    let mut resumed = None;
+    loop {
+        let session = Session {
+            site: site.clone(),
+            peer,
+            activity: activity.clone(),
+            resumed: Mutex::new(resumed),
+            parked: Arc::default(),
+        };
+        let Some((socket, parked)) = Box::pin(session.run(connection, shutdown.clone())).await else {
+            return;
+        };
+        connection = socket;
+        resumed = tokio::select! {
+            response = parked.response => Some(Box::new(response)),
+            () = disconnected(&mut connection) => return,
+            () = activity.dismissed() => return,
+        };
+        connection.put_back(parked.placeholder.as_bytes());
+    }
+}
+
+/// Returns when the client of a parked connection has disconnected.
+async fn disconnected(connection: &mut Rewind<impl AsyncRead + AsyncWrite + Unpin>) {
+    // TLS can still hold the end of the previous response.
+    if connection.flush().await.is_ok() && connection.peek(READ_AHEAD_MAX_BYTES).await.is_some() {
+        pending().await
+    }
+}
+
+impl<S: ItemStore> Session<S> {
+    /// Serves requests until one of them must wait. Returns `None` if the connection has ended.
+    async fn run<C>(self, connection: Rewind<C>, shutdown: impl Future<Output = ()>) -> Option<(Rewind<C>, Parked)>
+    where
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let (site, activity, parked) = (self.site.clone(), self.activity.clone(), Arc::clone(&self.parked));
+        let socket = TokioIo::new(Socket::new(connection, activity.clone()));
+        let mut http = http1::Builder::new()
+            .header_read_timeout(None)
+            .max_buf_size(site.config().header_max_bytes)
+            .max_headers(HEADERS_MAX)
+            .serve_connection(socket, self);
+        let parked = {
+            let close = http1::Connection::graceful_shutdown;
+            let mut serving = pin!(supervise(
+                Pin::new(&mut http),
+                close,
+                site.config(),
+                &activity,
+                shutdown
+            ));
+            poll_fn(|cx| match serving.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(None),
+                // The library's buffer must not hold a part of the previous response.
+                Poll::Pending => match lock(&parked).take_if(|_| !activity.is_blocked()) {
+                    Some(parked) => Poll::Ready(Some(parked)),
+                    None => Poll::Pending,
+                },
+            })
+            .await?
+        };
+        let parts = http.into_parts();
+        let mut connection = parts.io.into_inner().into_inner();
+        connection.put_back(&parts.read_buf);
+        Some((connection, parked))
+    }
+}
+
+impl<S: ItemStore> Service<Request<Incoming>> for Session<S> {
+    type Response = OpenResponse;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<OpenResponse, Infallible>>;
+
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        if let Some(response) = lock(&self.resumed).take() {
+            return Box::pin(ready(Ok(*response)));
+        }
+        let client = self.site.config().proxies.client(self.peer, request.headers());
+        request.extensions_mut().insert(client);
+        let (site, activity, parked) = (self.site.clone(), self.activity.clone(), Arc::clone(&self.parked));
+        let (version, placeholder) = (request.version(), placeholder(&request));
+        Box::pin(async move {
+            let open = activity.open(version);
+            match site.begin(request, &activity).await {
+                Progress::Done(response) => Ok(hand_over(response, version, &activity, open)),
+                Progress::Waiting(response) => {
+                    let response =
+                        Box::pin(response.map(move |response| hand_over(response, version, &activity, open)));
+                    *lock(&parked) = Some(Parked { response, placeholder });
+                    pending().await
+                }
+            }
+        })
+    }
+}
+
+fn placeholder(request: &Request<Incoming>) -> &'static str {
+    let values = request.headers().get_all(CONNECTION).into_iter();
+    let mut options = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    if request.version() < Version::HTTP_11 {
+        "GET / HTTP/1.0\r\n\r\n"
+    } else if options.any(|option| option.trim().eq_ignore_ascii_case("close")) {
+        "GET / HTTP/1.1\r\nconnection: close\r\n\r\n"
+    } else {
+        "GET / HTTP/1.1\r\n\r\n"
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

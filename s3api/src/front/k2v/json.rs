@@ -1,0 +1,168 @@
+//! JSON responses: items, errors, and documents that are sent while they are still being read from the store.
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use hyper::header::{CONTENT_TYPE, HeaderName};
+use hyper::{Method, StatusCode};
+use serde::{Serialize, Serializer};
+
+use crate::error::StoreError;
+use crate::http::answer::{Answer, Content, Occasion};
+use crate::http::fault::{Code, Fault};
+use crate::store::items::Item;
+
+pub(super) const JSON: &str = "application/json";
+/// A document is buffered up to this size before it is sent. A shorter one has a `Content-Length`, and its failure a status.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The values of an item in Base64, with `null` for a tombstone.
+pub(super) struct Values<'i>(pub(super) &'i Item);
+
+/// An item in a range.
+#[derive(Serialize)]
+pub(super) struct RangeItem<'i> {
+    sk: &'i str,
+    ct: &'i str,
+    v: Values<'i>,
+}
+
+/// A response that is produced piece by piece.
+pub(super) trait Document: Send + 'static {
+    /// Appends the next piece. Returns whether the document is complete.
+    fn write_next(&mut self, out: &mut Vec<u8>) -> impl Future<Output = Result<bool, StoreError>> + Send;
+}
+
+impl Serialize for Values<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let encode = |value: &Bytes| base64_simd::STANDARD.encode_to_string(value);
+        serializer.collect_seq(self.0.values.iter().map(|value| value.as_ref().map(encode)))
+    }
+}
+
+impl<'i> RangeItem<'i> {
+    pub(super) fn new(sort_key: &'i str, item: &'i Item) -> RangeItem<'i> {
+        RangeItem {
+            sk: sort_key,
+            ct: &item.token,
+            v: Values(item),
+        }
+    }
+}
+
+pub(super) fn write(out: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(out, value).expect("K2V documents have only strings as keys");
+}
+
+/// Writes the fields of a non-empty object, and leaves it open after the start of a further field that is an array.
+pub(super) fn open_array_field(out: &mut Vec<u8>, object: &impl Serialize, name: &str) {
+    write(out, object);
+    out.pop();
+    out.push(b',');
+    write(out, &name);
+    out.extend_from_slice(b":[");
+}
+
+pub(super) fn answer(value: &impl Serialize) -> Answer {
+    let mut out = Vec::new();
+    write(&mut out, value);
+    with_content(Content::Short(out.into()))
+}
+
+/// Responds with a document of any length. If it fails after its first chunk, the response is aborted.
+pub(super) async fn stream(mut document: impl Document) -> Result<Answer, Fault> {
+    let (first, is_complete) = next_chunk(&mut document).await?;
+    if is_complete {
+        return Ok(with_content(Content::Short(first)));
+    }
+    let rest = stream::try_unfold(Some(document), |document| async {
+        let Some(mut document) = document else { return Ok(None) };
+        let (chunk, is_complete) = next_chunk(&mut document).await?;
+        Ok(Some((chunk, (!is_complete).then_some(document))))
+    });
+    let chunks = stream::iter([Ok(first)]).chain(rest);
+    Ok(with_content(Content::Chunked(Box::pin(chunks))))
+}
+
+async fn next_chunk(document: &mut impl Document) -> Result<(Bytes, bool), StoreError> {
+    let (mut out, mut is_complete) = (Vec::new(), false);
+    while !is_complete && out.len() < CHUNK_BYTES {
+        is_complete = document.write_next(&mut out).await?;
+    }
+    Ok((out.into(), is_complete))
+}
+
+fn with_content(content: Content) -> Answer {
+    let answer = Answer {
+        content,
+        ..Answer::empty(StatusCode::OK)
+    };
+    answer.header(CONTENT_TYPE, JSON)
+}
+
+/// Replaces the S3 error codes for which K2V has other names. The message stays.
+pub(super) fn with_k2v_code(fault: Fault) -> Fault {
+    const RENAMED: [(Code, Code); 7] = [
+        (Code::InvalidAccessKeyId, Code::AccessDenied),
+        (Code::SignatureDoesNotMatch, Code::AccessDenied),
+        (Code::XAmzContentSHA256Mismatch, Code::InvalidDigest),
+        (Code::AccessForbidden, Code::InvalidRequest),
+        (Code::BadRequest, Code::InvalidRequest),
+        (Code::InvalidArgument, Code::InvalidRequest),
+        (Code::InvalidURI, Code::InvalidRequest),
+    ];
+    let renamed = RENAMED.into_iter().find(|(s3, _)| *s3 == fault.code);
+    Fault {
+        code: renamed.map_or(fault.code, |(_, k2v)| k2v),
+        ..fault
+    }
+}
+
+pub(super) fn error(fault: &Fault, occasion: &Occasion, region: &str) -> Answer {
+    #[derive(Serialize)]
+    struct Error<'e> {
+        code: &'e str,
+        message: &'e str,
+        region: &'e str,
+        path: &'e str,
+    }
+    let mut answer = answer(&Error {
+        code: fault.code.name(),
+        message: &fault.message,
+        region,
+        path: &occasion.resource,
+    });
+    answer.status = fault.code.status();
+    if occasion.method == Method::HEAD {
+        answer.content = Content::Absent(answer.body_bytes());
+    }
+    for (name, value) in &fault.headers {
+        answer = answer.header(HeaderName::from_static(name), value);
+    }
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails after this many full chunks.
+    struct Failing(usize);
+
+    impl Document for Failing {
+        async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+            self.0 = self.0.checked_sub(1).ok_or(StoreError::SlowDown)?;
+            out.resize(CHUNK_BYTES, b' ');
+            Ok(false)
+        }
+    }
+
+    #[tokio::test]
+    async fn failure_is_a_status_before_the_first_chunk_and_aborts_the_body_after_it() {
+        assert_eq!(stream(Failing(0)).await.err(), Some(Code::SlowDown.into()));
+        let Content::Chunked(body) = stream(Failing(2)).await.unwrap().content else {
+            panic!("the response is not streamed");
+        };
+        let lengths: Vec<_> = body.map(|chunk| chunk.map(|chunk| chunk.len())).collect().await;
+        assert_eq!(lengths, [Ok(CHUNK_BYTES), Ok(CHUNK_BYTES), Err(StoreError::SlowDown)]);
+    }
+}

@@ -1,0 +1,199 @@
+//! Paging through ranges, and the operations on one range: ReadIndex and PollRange.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+
+use super::Outcome;
+use super::call::{Permission, authorize, read_body};
+use super::input::{self, check_length, check_read_mode, key_range, parameter};
+use super::json::{self, Document, RangeItem};
+use crate::bucket::BucketInfo;
+use crate::error::StoreError;
+use crate::http::answer::Answer;
+use crate::http::fault::Fault;
+use crate::s3::call::Call;
+use crate::s3::door::Door;
+use crate::store::items::{ItemStore, KeyRange, RangePage};
+
+/// The most entries that are requested from the store at once.
+const PAGE_MAX_ENTRIES: usize = 1000;
+const MARKER_MAX_BYTES: usize = 1 << 20;
+const POLL_BODY_MAX_BYTES: usize = 2 * MARKER_MAX_BYTES;
+
+/// The progress of a range whose entries are written to an open JSON array.
+pub(super) struct Cursor {
+    /// The part of the range that has not been read yet.
+    pub(super) range: KeyRange,
+    /// The number of entries to request for the next page.
+    pub(super) page_limit: usize,
+    limit: Option<u64>,
+    written: u64,
+}
+
+impl Cursor {
+    pub(super) fn new(range: KeyRange, limit: Option<u64>) -> Cursor {
+        // One entry beyond the limit supplies `nextStart`.
+        let wanted = limit.and_then(|limit| usize::try_from(limit).ok()?.checked_add(1));
+        Cursor {
+            range,
+            page_limit: wanted.map_or(PAGE_MAX_ENTRIES, |wanted| wanted.min(PAGE_MAX_ENTRIES)),
+            limit,
+            written: 0,
+        }
+    }
+
+    /// Writes the entries of a page. If they complete the range, closes the array and its object, and returns `true`.
+    pub(super) fn write_page<T>(
+        &mut self,
+        out: &mut Vec<u8>,
+        page: RangePage<T>,
+        write_entry: impl Fn(&mut Vec<u8>, &str, &T),
+    ) -> bool {
+        for (key, entry) in &page.entries {
+            if Some(self.written) == self.limit {
+                close(out, Some(key));
+                return true;
+            }
+            out.extend((self.written > 0).then_some(b','));
+            write_entry(out, key, entry);
+            self.written += 1;
+        }
+        if page.next.is_none() {
+            close(out, None);
+            return true;
+        }
+        self.range.start = page.next;
+        // A small limit must not take a round trip for every few entries that a filter skips.
+        self.page_limit = (8 * self.page_limit).min(PAGE_MAX_ENTRIES);
+        false
+    }
+}
+
+fn close(out: &mut Vec<u8>, next_start: Option<&str>) {
+    out.extend_from_slice(b"],\"more\":");
+    json::write(out, &next_start.is_some());
+    out.extend_from_slice(b",\"nextStart\":");
+    json::write(out, &next_start);
+    out.push(b'}');
+}
+
+#[derive(Serialize)]
+struct IndexQuery {
+    prefix: Option<String>,
+    start: Option<String>,
+    end: Option<String>,
+    limit: Option<u64>,
+    reverse: bool,
+}
+
+#[derive(Serialize)]
+struct IndexEntry<'k> {
+    pk: &'k str,
+    entries: u64,
+    conflicts: u64,
+    values: u64,
+    bytes: u64,
+}
+
+/// The response to ReadIndex.
+struct Index<S> {
+    door: Arc<Door<S>>,
+    bucket: BucketInfo,
+    /// Taken when the response starts, which repeats it.
+    query: Option<IndexQuery>,
+    cursor: Cursor,
+}
+
+pub(super) async fn read_index<S: ItemStore>(door: &Arc<Door<S>>, call: Call) -> Result<Outcome, Fault> {
+    let bucket = authorize(door, &call, Permission::List).await?;
+    check_read_mode(&call.headers)?;
+    let [prefix, start, end] = ["prefix", "start", "end"].map(|name| call.query.text(name));
+    let query = IndexQuery {
+        prefix: prefix.map(str::to_owned),
+        start: start.map(str::to_owned),
+        end: end.map(str::to_owned),
+        limit: parameter(&call.query, "limit", "a non-negative integer")?,
+        reverse: parameter(&call.query, "reverse", "true or false")?.unwrap_or(false),
+    };
+    let index = Index {
+        door: Arc::clone(door),
+        bucket,
+        cursor: Cursor::new(key_range(prefix, start, end, query.reverse)?, query.limit),
+        query: Some(query),
+    };
+    json::stream(index).await.map(Outcome::Answer)
+}
+
+impl<S: ItemStore> Document for Index<S> {
+    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        if let Some(query) = self.query.take() {
+            json::open_array_field(out, &query, "partitionKeys");
+        }
+        let (store, cursor) = (&self.door.store, &mut self.cursor);
+        let page = store.read_index(&self.bucket, &cursor.range, cursor.page_limit).await?;
+        Ok(cursor.write_page(out, page, |out, pk, counts| {
+            let entry = IndexEntry {
+                pk,
+                entries: counts.entries,
+                conflicts: counts.conflicts,
+                values: counts.values,
+                bytes: counts.bytes,
+            };
+            json::write(out, &entry);
+        }))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PollQuery {
+    prefix: Option<String>,
+    start: Option<String>,
+    end: Option<String>,
+    timeout: Option<u64>,
+    seen_marker: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PollResult<'c> {
+    items: Vec<RangeItem<'c>>,
+    seen_marker: &'c str,
+}
+
+pub(super) async fn poll<S: ItemStore>(door: &Arc<Door<S>>, mut call: Call) -> Result<Outcome, Fault> {
+    let bucket = authorize(door, &call, Permission::Read).await?;
+    check_read_mode(&call.headers)?;
+    let query: PollQuery = input::parse_object(&read_body(call.take_body(), &call, POLL_BODY_MAX_BYTES).await?)?;
+    let range = key_range(
+        query.prefix.as_deref(),
+        query.start.as_deref(),
+        query.end.as_deref(),
+        false,
+    )?;
+    let (marker, timeout) = (query.seen_marker, input::poll_timeout(query.timeout));
+    check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
+    let (door, partition, can_wait) = (Arc::clone(door), call.object()?, marker.is_some());
+    let poll = Box::pin(async move {
+        let polled = door
+            .store
+            .poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout);
+        let Some(changes) = polled.await? else {
+            return Ok(Answer::empty(StatusCode::NOT_MODIFIED));
+        };
+        Ok(json::answer(&PollResult {
+            items: changes
+                .items
+                .iter()
+                .map(|(key, item)| RangeItem::new(key, item))
+                .collect(),
+            seen_marker: &changes.marker,
+        }))
+    });
+    match can_wait {
+        true => Ok(Outcome::Poll(poll)),
+        false => poll.await.map(Outcome::Answer),
+    }
+}

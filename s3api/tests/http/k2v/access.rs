@@ -1,0 +1,174 @@
+//! Signatures, permissions, CORS, the access log and metrics.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::sync::mpsc::unbounded_channel;
+use trellis_s3api::bucket::{Access, EVERYONE, Rate};
+use trellis_s3api::front::FrontDoorConfig;
+
+use super::{ITEM, call, servers};
+use crate::common::{Call, GUEST, KEY, Server};
+use crate::rights::grant;
+
+/// The operations that the guest may use on a partition: those that do not return 403.
+async fn allowed(server: &Server, partition: &str) -> String {
+    let item = format!("/bucket/{partition}?sort_key=s");
+    let searches = json!([{"partitionKey": "other"}, {"partitionKey": partition}]).to_string();
+    let batch = |value: Value| json!([{"pk": partition, "sk": "s", "v": value}]).to_string();
+    let mut names = Vec::new();
+    for (name, request) in [
+        ("index", call("GET", "/bucket")),
+        ("read", call("GET", &item)),
+        ("poll", call("GET", &format!("{item}&causality_token=wrong"))),
+        (
+            "poll-range",
+            call("POST", &format!("/bucket/{partition}?poll_range")).body("{}"),
+        ),
+        ("search", call("POST", "/bucket?search").body(searches.clone())),
+        ("insert", call("PUT", &item)),
+        ("insert-batch", call("POST", "/bucket").body(batch(json!("")))),
+        ("delete", call("DELETE", &item)),
+        ("tombstone", call("POST", "/bucket").body(batch(Value::Null))),
+        ("delete-batch", call("POST", "/bucket?delete").body(searches)),
+    ] {
+        let answer = request.with(|call| call.key = GUEST.to_owned()).send(server).await;
+        names.extend((answer.status != 403).then_some(name));
+    }
+    names.join(" ")
+}
+
+async fn set_policy(s3: &Server, effect: &str, action: &str, resource: &str, condition: Option<Value>) {
+    let mut statement = json!({
+        "Effect": effect, "Principal": {"AWS": GUEST}, "Action": action, "Resource": format!("arn:aws:s3:::{resource}"),
+    });
+    if let Some(condition) = condition {
+        statement["Condition"] = condition;
+    }
+    let policy = json!({"Version": "2012-10-17", "Statement": [statement]});
+    s3.put("/bucket?policy", policy.to_string()).await.expect(204, "");
+}
+
+const READS: &str = "index read poll poll-range search";
+const INSERTS: &str = "insert insert-batch";
+const DELETES: &str = "delete tombstone delete-batch";
+
+#[tokio::test]
+async fn only_a_grant_gives_access() {
+    let (s3, k2v) = servers().await;
+    set_policy(&s3, "Allow", "s3:*", "bucket/*", None).await;
+    grant(&s3, EVERYONE, Access::Read);
+    assert_eq!(allowed(&k2v, "p").await, "");
+    let anonymous = call("GET", ITEM).anonymous().send(&k2v).await;
+    anonymous.expect_error(403, "AccessDenied", "anonymous");
+    grant(&s3, GUEST, Access::Read);
+    assert_eq!(allowed(&k2v, "p").await, READS);
+
+    let (s3, k2v) = servers().await;
+    grant(&s3, GUEST, Access::Write);
+    assert_eq!(allowed(&k2v, "p").await, [INSERTS, DELETES].join(" "));
+}
+
+#[tokio::test]
+async fn policy_denies_by_action_and_partition_key() {
+    let (s3, k2v) = servers().await;
+    grant(&s3, GUEST, Access::ReadWrite);
+    set_policy(&s3, "Deny", "s3:*", "bucket/secret*", None).await;
+    assert_eq!(allowed(&k2v, "p").await, [READS, INSERTS, DELETES].join(" "));
+    assert_eq!(allowed(&k2v, "secret/a").await, "index");
+    set_policy(&s3, "Deny", "s3:DeleteObject", "bucket/*", None).await;
+    assert_eq!(allowed(&k2v, "p").await, [READS, INSERTS].join(" "));
+
+    let as_guest = async |request: Call| request.with(|call| call.key = GUEST.to_owned()).send(&k2v).await.status;
+    let outside_home = json!({"StringNotLike": {"s3:prefix": "home/*"}});
+    set_policy(&s3, "Deny", "s3:ListBucket", "bucket", Some(outside_home)).await;
+    assert_eq!(as_guest(call("GET", "/bucket")).await, 403);
+    assert_eq!(as_guest(call("GET", "/bucket?prefix=home%2F")).await, 200);
+    // K2V does not act on this header, so it must not satisfy the condition.
+    let unencrypted = json!({"Null": {"s3:x-amz-server-side-encryption": "true"}});
+    set_policy(&s3, "Deny", "s3:PutObject", "bucket/*", Some(unencrypted)).await;
+    let insert = call("PUT", ITEM).header("x-amz-server-side-encryption", "AES256");
+    assert_eq!(as_guest(insert).await, 403);
+}
+
+#[tokio::test]
+async fn signature_is_for_the_k2v_service_and_the_twice_encoded_path() {
+    let (s3, k2v) = servers().await;
+    let for_s3 = Call::new("PUT", ITEM).send(&k2v).await;
+    for_s3.expect_error(400, "AuthorizationHeaderMalformed", "belongs to \"k2v\"");
+    call("PUT", ITEM)
+        .send(&s3)
+        .await
+        .expect(400, "AuthorizationHeaderMalformed");
+    let version_2 = call("PUT", ITEM).anonymous().header("authorization", "AWS a:b");
+    version_2.send(&k2v).await.expect_error(400, "InvalidRequest", "AWS4");
+    // The path that is sent, the path that is signed, and the statuses with a header and with a presigned URL.
+    for (sent, signed, statuses) in [
+        ("/bucket/a%40", "/bucket/a%2540", [204, 204]),
+        ("/bucket/a%40", "/bucket/a%40", [403, 403]),
+        ("/bucket/a/../b", "/bucket/a/../b", [204, 204]),
+        ("/bucket/a/../b", "/bucket/b", [204, 403]),
+        ("/bucket/.", "/bucket/", [204, 403]),
+        ("/bucket/..", "/", [204, 403]),
+    ] {
+        let request =
+            call("PUT", &format!("{sent}?sort_key=s")).with(|call| call.signed_path = Some(signed.to_owned()));
+        let presigned = request.clone().presigned(&k2v, 60).send(&k2v).await;
+        assert_eq!(
+            [request.send(&k2v).await.status, presigned.status],
+            statuses,
+            "{sent} as {signed}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn cors_rules_apply_to_preflights_writes_and_errors() {
+    let (s3, k2v) = servers().await;
+    let rules = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app</AllowedOrigin>\
+                 <AllowedMethod>PUT</AllowedMethod></CORSRule></CORSConfiguration>";
+    s3.put("/bucket?cors", rules).await.expect(200, "");
+    let preflight = |method: &str| {
+        let request = call("OPTIONS", ITEM).anonymous();
+        request.header("access-control-request-method", method)
+    };
+    for (request, status, is_allowed) in [
+        (preflight("PUT"), 200, true),
+        (preflight("DELETE"), 400, false),
+        (call("PUT", ITEM), 204, true),
+        (call("PUT", ITEM).anonymous(), 403, true),
+        (call("GET", ITEM), 200, false),
+    ] {
+        let answer = request.header("origin", "https://app").send(&k2v).await;
+        let origin = answer.header("access-control-allow-origin");
+        assert_eq!((answer.status, origin), (status, is_allowed.then_some("https://app")));
+    }
+}
+
+#[tokio::test]
+async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not() {
+    let ((log, mut records), (count, mut counted)) = (unbounded_channel(), unbounded_channel());
+    let config = FrontDoorConfig {
+        log_request: Some(Arc::new(move |record| _ = log.send(record))),
+        served: Arc::new(move |served| _ = count.send((served.operation, served.status))),
+        ..FrontDoorConfig::default()
+    };
+    let s3 = Server::start_with(config).await;
+    s3.put("/bucket", "").await.expect(200, "");
+    let k2v = s3.k2v().await;
+    let one_byte_per_second = Rate {
+        requests: None,
+        bytes: Some(1),
+    };
+    k2v.door.store().limit_key(KEY, one_byte_per_second);
+    assert_eq!(call("GET", "/health").anonymous().send(&k2v).await.status, 200);
+    assert_eq!(call("PUT", ITEM).body([0; 1000]).send(&k2v).await.status, 204);
+    call("GET", ITEM).send(&k2v).await.expect_error(503, "SlowDown", "");
+    for expected in [("CreateBucket", 200), ("InsertItem", 204), ("none", 503)] {
+        assert_eq!(counted.recv().await, Some(expected));
+        let record = records.recv().await.unwrap();
+        assert_eq!((record.operation, record.status), expected);
+        assert_eq!(record.access_key.as_deref(), Some(KEY));
+        assert_eq!(record.key.as_deref(), (expected.1 != 200).then_some("p"));
+    }
+}
