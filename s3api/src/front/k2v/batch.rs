@@ -67,7 +67,13 @@ struct Deletion {
     end: Option<String>,
     #[serde(default)]
     single_item: bool,
-    #[serde(skip_deserializing)]
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DeletionResult {
+    #[serde(flatten)]
+    deletion: Deletion,
     deleted_items: usize,
 }
 
@@ -126,7 +132,7 @@ pub(super) async fn delete<S: ItemStore>(door: &Door<S>, mut call: Call) -> Resu
     let body = call.take_body();
     let gate = BatchGate::new(door, &call, Action::Write).await?;
     let body = read_body(body, &call, BODY_MAX_BYTES).await?;
-    let mut deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
+    let deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
     let mut scans = validate(deletions.iter().map(Deletion::search).collect(), Scan::new)?;
     let bucket = gate.authorize(scans.iter().map(|scan| (Permission::Delete, scan.partition())))?;
     let mut counts = Vec::new();
@@ -134,10 +140,12 @@ pub(super) async fn delete<S: ItemStore>(door: &Door<S>, mut call: Call) -> Resu
         let running: Vec<_> = group.iter_mut().map(|scan| scan.delete(&door.store, &bucket)).collect();
         counts.extend(try_join_all(running).await?);
     }
-    for (deletion, count) in deletions.iter_mut().zip(counts) {
-        deletion.deleted_items = count;
-    }
-    Ok(Outcome::Answer(json::answer(&deletions)))
+    let result = |(deletion, deleted_items)| DeletionResult {
+        deletion,
+        deleted_items,
+    };
+    let results: Vec<_> = deletions.into_iter().zip(counts).map(result).collect();
+    Ok(Outcome::Answer(json::answer(&results)))
 }
 
 fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, Fault>) -> Result<Vec<U>, Fault> {
