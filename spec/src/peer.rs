@@ -140,6 +140,8 @@ pub enum Call {
         /// For the first key of the range, only versions with lower stamps are requested.
         below: Option<Stamp>,
     },
+    /// A request about [K2V items](crate::causal), which is the body of this message.
+    Items,
 }
 
 /// A range of object keys in a versioned bucket.
@@ -169,6 +171,7 @@ impl Call {
             Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => true,
             Call::StoreBlock(_) | Call::ReferBlock(_) | Call::FetchBlock(_) | Call::PullReferences { .. } => false,
             Call::Pull { .. } | Call::Digest(_) | Call::Leaves(_) | Call::FetchWithin { .. } => false,
+            Call::Items => false,
         }
     }
 }
@@ -242,6 +245,13 @@ pub enum Answer {
         page: VersionsPage<Summary>,
         /// The replica's gate.
         gate: Gate,
+    },
+    /// To `Items`. The response is the body of this message.
+    Items {
+        /// The replica's gate for the bucket's items.
+        gate: Gate,
+        /// Whether the response is a [rejection](crate::causal::Rejection).
+        is_rejected: bool,
     },
 }
 

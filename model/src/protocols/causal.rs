@@ -283,7 +283,7 @@ pub(crate) fn k2v() -> Claim {
         source: "docs/design/k2v.md; its own claims are K1 to K5",
         sizes: vec![
             keeps(&K2V, ReadAfterWrite, "W|R", CALM, 3_977),
-            keeps(&K2V, KEEPS_WRITES, "W;W;R", CALM, 0),
+            keeps(&K2V, KEEPS_WRITES, "W;W;R", CALM, 2_028),
         ],
         mutants: vec![lacks(
             "k2v-reads-minority",

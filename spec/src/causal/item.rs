@@ -151,7 +151,7 @@ impl<B: Clone> ItemRows<B> {
 pub struct Siblings<B>(Vec<Value<B>>);
 
 /// An item's contribution to the index of its partition key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Counts {
     /// 1 if the item has a live value.
     pub entries: u64,

@@ -51,8 +51,8 @@ pub enum Response<B> {
 pub enum Rejection {
     /// The request has a live value, and the bucket's gate is closed.
     Gated,
-    /// The item would exceed [`ITEM_VALUES_MAX`](super::ITEM_VALUES_MAX) or [`ITEM_DOTS_MAX`](super::ITEM_DOTS_MAX). A
-    /// write with the token of a new read resolves this.
+    /// The item would exceed [`ITEM_VALUES_MAX`](super::ITEM_VALUES_MAX) or a related limit. A write with the token of a new
+    /// read resolves this.
     ItemFull,
     /// The request has a live value without its content.
     Incomplete,

@@ -1,6 +1,4 @@
-//! The replication of K2V items, which are sets of concurrent values (claims K1 to K5).
-//!
-//! The node does not run this protocol yet.
+//! The replication of K2V items, which are sets of concurrent values (claims K1 to K6).
 //!
 //! A write names the values that its client has seen, replaces exactly those, and leaves all others in place. Replicas
 //! merge writes, so the order and repetition of messages do not matter, and there are no ballots. Quorums, epoch fencing
@@ -37,6 +35,7 @@
 //! | [`Command::Poll`] | 1, then 1 or more | Register the token with a quorum. Offer what a replica reports, and continue as a read. |
 //! | [`Command::Purge`] | 2 | Read the item, then offer its tombstones as both written and gone. An offline replica blocks nothing. |
 //! | [`Scan`], [`RangeWatch`] | 1 per page | See [`range`]. |
+//! | [`index::IndexScan`], [`index::EmptinessCheck`] | 1 | See [`index`]. |
 //! | [`Replica::start_sync`] | 1, then 1 per page | See [`sync`]. |
 //!
 //! A batch of client writes or reads is one operation per item. Deleting a range is a read of the range, followed by a
@@ -78,6 +77,7 @@
 //!   were forged never arrive, and so are never pruned.
 //! - A request that a client repeats has a new dot, so it can restore a value that was replaced in the meantime.
 
+pub mod index;
 mod item;
 mod merge;
 mod message;
@@ -94,7 +94,7 @@ pub use item::{Counts, Entry, Item, ItemChange, ItemRows, Siblings, Value, Value
 pub use message::{Offer, Rejection, Request, Response};
 pub use operation::{Command, Operation, Outcome};
 pub use range::{RangeWatch, Scan};
-pub use replica::{Batch, ITEM_DOTS_MAX, ITEM_VALUES_MAX, Replica};
+pub use replica::{Batch, ITEM_BYTES_MAX, ITEM_DOTS_MAX, ITEM_VALUES_MAX, Replica};
 pub use round::{Input, Step};
 pub use token::{DecodeError, MARKER_CHARS_MAX, Marker, TOKEN_CHARS_MAX, Token};
 pub use vector::{Dot, DotIssuer, Run, VersionVector};

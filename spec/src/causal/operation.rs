@@ -42,6 +42,9 @@ pub enum Outcome<B> {
     Purged,
     /// Too many replicas rejected the request. The others may have accepted a write, which can then still appear.
     Rejected(Rejection),
+    /// Every replica responded to a read, and none has the content of one of the values. A write with this token replaces
+    /// the item's values, although they were not returned.
+    Unreadable(Token),
     /// The deadline of a write passed. The write may take effect at any time, or never.
     Unknown,
     /// The deadline of another operation passed without a quorum.
@@ -211,7 +214,13 @@ impl<B: Clone, R: Rules> Operation<B, R> {
                 self.send(Request::Offer(offer))
             }
             // Every replica that responded has lost the content of a value. Only a straggler can still supply it.
-            None if matches!(self.request, Request::Read(Audience::All)) => Step::Wait,
+            None if matches!(self.request, Request::Read(Audience::All)) => match self.round.is_complete() {
+                true => {
+                    let values = core::mem::take(&mut self.observed).into_values();
+                    Step::Done(Outcome::Unreadable(Siblings::new(values).token::<R>()))
+                }
+                false => Step::Wait,
+            },
             None => {
                 self.observed = Observed::default();
                 self.send(Request::Read(Audience::All))

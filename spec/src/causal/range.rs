@@ -29,7 +29,8 @@ use crate::quorum::ReplicaSets;
 pub struct Scanned<K, B> {
     /// The replica's vector from *before* it read the items. It can be empty if the caller needs no marker.
     pub vector: VersionVector,
-    /// The values of every item below the bound, including tombstones. One replica's content is enough.
+    /// The values of every item below the bound, including tombstones. One replica's content is enough. For a range poll,
+    /// all replicas may omit the items that do not [outdate](Marker::is_outdated_by) its marker.
     pub items: BTreeMap<K, Vec<Value<B>>>,
     /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
@@ -144,7 +145,7 @@ pub struct Changes {
     previous: Marker,
     /// The dots that had arrived before every page was read.
     common: Option<VersionVector>,
-    returned: VersionVector,
+    returned: BTreeSet<Dot>,
 }
 
 impl Changes {
@@ -153,7 +154,7 @@ impl Changes {
         Changes {
             previous,
             common: None,
-            returned: VersionVector::default(),
+            returned: BTreeSet::new(),
         }
     }
 
@@ -168,7 +169,7 @@ impl Changes {
     /// Records an item of a page or a resolved suspect, and returns whether the client must receive it.
     pub fn add_item<B>(&mut self, siblings: &Siblings<B>) -> bool {
         let dots = siblings.values().iter().map(|value| value.dot);
-        dots.clone().for_each(|dot| self.returned.insert(dot));
+        self.returned.extend(dots.clone());
         self.previous.is_outdated_by(dots)
     }
 
@@ -176,7 +177,7 @@ impl Changes {
     pub fn finish(self) -> Marker {
         let mut marker = self.previous;
         marker.0.merge(&self.common.unwrap_or_default());
-        marker.0.merge(&self.returned);
+        marker.0.merge(&self.returned.into_iter().collect());
         marker
     }
 }

@@ -16,6 +16,8 @@ use crate::gate::Gate;
 pub const ITEM_VALUES_MAX: usize = 1_000;
 /// The same limit for the dots that an item's values replace, and for its early dots. It bounds the effect of forged tokens.
 pub const ITEM_DOTS_MAX: usize = 20_000;
+/// The same limit for the total length of an item's values.
+pub const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// The state that all items of a partition share on one replica. `K` is the key of an item.
 ///
@@ -108,7 +110,7 @@ impl<K: Ord + Clone> Replica<K> {
             Request::Write(value) => (slice::from_ref(value), &[][..]),
             Request::Offer(offer) | Request::Watch(_, offer) => (&offer.values[..], &offer.gone[..]),
         };
-        if gate.is_closed() && values.iter().any(Value::is_live) {
+        if gate.is_closed() && values.iter().any(Value::is_live) && !R::lacks(Flaw::GateUnchecked) {
             return reject(Rejection::Gated);
         }
         if !values.iter().all(Value::is_complete) {
@@ -162,7 +164,9 @@ impl<K: Ord + Clone> Replica<K> {
 fn exceeds_limits(before: &Item, after: &Item) -> bool {
     let grows_beyond = |limit: usize, size: fn(&Item) -> usize| size(after) > limit.max(size(before));
     let replaced = |item: &Item| item.entries.values().map(|entry| entry.replaces.len()).sum();
+    let bytes = |item: &Item| item.entries.values().filter_map(|entry| entry.length).sum::<u64>() as usize;
     grows_beyond(ITEM_VALUES_MAX, |item| item.entries.len())
+        || grows_beyond(ITEM_BYTES_MAX, bytes)
         || grows_beyond(ITEM_DOTS_MAX, replaced)
         || grows_beyond(ITEM_DOTS_MAX, |item| item.early.len())
 }

@@ -100,6 +100,11 @@ impl<T> Round<T> {
 
     /// Whether a replica that has not responded is still worth waiting for.
     pub(super) fn awaits_stragglers(&self) -> bool {
-        !self.has_timed_out && (self.sets.members().iter()).any(|node| !self.responses.contains_key(node))
+        !self.has_timed_out && !self.is_complete()
+    }
+
+    /// Whether every replica has responded.
+    pub(super) fn is_complete(&self) -> bool {
+        (self.sets.members().iter()).all(|node| self.responses.contains_key(node))
     }
 }

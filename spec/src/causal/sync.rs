@@ -26,10 +26,26 @@ pub enum Pull<K> {
 }
 
 /// The partition-wide state of a source.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Summary {
     vector: VersionVector,
     generation: u64,
+}
+
+impl Summary {
+    /// The dots that the source has received. Anti-entropy can skip a source if it has received them all.
+    pub fn vector(&self) -> &VersionVector {
+        &self.vector
+    }
+
+    /// The only page of a source whose items, at the time of this summary, are identical to the receiver's items now.
+    pub fn page_without_differences<K, B>(&self) -> SourcePage<K, B> {
+        SourcePage {
+            rows: BTreeMap::new(),
+            bound: None,
+            generation: self.generation,
+        }
+    }
 }
 
 /// An item as a source [exports](ItemRows::export) it.

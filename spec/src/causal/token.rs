@@ -109,6 +109,11 @@ impl Marker {
         dots.into_iter().any(|dot| !self.0.contains(dot))
     }
 
+    /// Whether no item of a replica with this vector can outdate the marker.
+    pub fn covers(&self, vector: &VersionVector) -> bool {
+        self.0.contains_all(vector)
+    }
+
     /// Returns the text for the client.
     pub fn encode(&self) -> String {
         let ends = |run: &Run| [run.first, run.last].map(|number| Dot { by: run.by, number });

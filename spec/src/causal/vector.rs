@@ -83,6 +83,11 @@ impl VersionVector {
         self.find(dot).is_ok()
     }
 
+    /// Whether the set has every dot of `other`.
+    pub fn contains_all(&self, other: &VersionVector) -> bool {
+        self.intersection(other) == *other
+    }
+
     /// Adds a dot.
     pub fn insert(&mut self, dot: Dot) {
         let Err(at) = self.find(dot) else { return };
@@ -155,5 +160,16 @@ impl From<Vec<Run>> for VersionVector {
         runs.sort();
         runs.dedup_by(|next, run| run.absorb(*next));
         VersionVector(runs)
+    }
+}
+
+impl FromIterator<Dot> for VersionVector {
+    fn from_iter<T: IntoIterator<Item = Dot>>(dots: T) -> Self {
+        let run = |Dot { by, number }| Run {
+            by,
+            first: number,
+            last: number,
+        };
+        dots.into_iter().map(run).collect::<Vec<_>>().into()
     }
 }

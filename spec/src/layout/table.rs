@@ -147,7 +147,7 @@ impl Layout {
     }
 
     /// At most 32,768: twice as many partitions have a number.
-    fn lines(&self) -> u16 {
+    pub(crate) fn lines(&self) -> u16 {
         const LINES_MAX: u16 = 1 << 15;
         u16::try_from(self.assignment.len()).map_or(LINES_MAX, |lines| lines.min(LINES_MAX))
     }

@@ -10,6 +10,7 @@
 //! | `k` | access key | system | access key id |
 //! | `e` | entry | system | kind, end, name |
 //! | `g` | gate | index shard | bucket id |
+//! | `g` | gate of K2V items | item shard | bucket id, `k` |
 //! | `o` | object, its null version | index shard | bucket id, key |
 //! | `c` | current version of a versioned key | index shard | bucket id, key |
 //! | `v` | version | index shard | bucket id, key, end, inverted stamp |
@@ -56,6 +57,8 @@ pub enum Placement {
     Manifest(VersionId),
     /// A block and its references.
     Block(BlockName),
+    /// One shard of a bucket's K2V items.
+    Items(BucketId, u16),
 }
 
 /// Where one row lives.
@@ -67,7 +70,15 @@ pub struct Address {
     pub key: RowKey,
 }
 
+/// The number of shards of a bucket's K2V items. It is part of the stored format.
+pub const ITEM_SHARDS: u16 = 64;
+
 impl Placement {
+    /// The shard of the K2V items with this partition key.
+    pub fn of_items(bucket: BucketId, partition_key: &[u8]) -> Self {
+        Placement::Items(bucket, shard_of(ITEM_SHARDS, partition_key))
+    }
+
     /// The partition in this layout.
     pub fn partition(&self, layout: &Layout) -> Partition {
         match self {
@@ -78,6 +89,11 @@ impl Placement {
             Placement::Upload(UploadId(upload)) => layout.partition_of(&join(&[b"upload", upload])),
             Placement::Manifest(VersionId(version)) => layout.partition_of(&join(&[b"manifest", version])),
             Placement::Block(name) => layout.block_partition_of(&name.0),
+            // The shards of a bucket are consecutive, so they share a partition only if there are too few.
+            Placement::Items(BucketId(bucket), shard) => {
+                let Partition(first) = layout.partition_of(&join(&[b"items", bucket]));
+                Partition(first.wrapping_add(*shard) % layout.lines())
+            }
         }
     }
 }
@@ -125,6 +141,14 @@ impl Address {
         Address {
             placement: Placement::Index(bucket, shard),
             key: join(&[b"g", &bucket.0]),
+        }
+    }
+
+    /// The gate of a shard of K2V items. Shards in the same partition share it.
+    pub fn item_gate(bucket: BucketId, shard: u16) -> Self {
+        Address {
+            placement: Placement::Items(bucket, shard),
+            key: join(&[b"g", &bucket.0, b"k"]),
         }
     }
 
@@ -235,7 +259,7 @@ fn uploads_prefix(bucket: BucketId) -> RowKey {
 }
 
 /// `key` in a form that keeps the order and can be followed by more: 0x00 becomes 0x00 0xff, the end is 0x00 0x00.
-pub(super) fn ended(key: &ObjectKey) -> RowKey {
+pub fn ended(key: &ObjectKey) -> RowKey {
     let mut ended = Vec::with_capacity(key.len() + 2);
     for byte in key {
         ended.push(*byte);
@@ -247,8 +271,8 @@ pub(super) fn ended(key: &ObjectKey) -> RowKey {
     ended
 }
 
-/// The object key and upload id of an upload row's key.
-pub(super) fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
+/// Splits bytes that start with an [`ended`] key into that key and the rest.
+pub fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
     let mut key = Vec::new();
     let mut at = 0;
     loop {

@@ -56,6 +56,11 @@ fn read_fetches_content_that_the_nearest_replica_has_lost() {
         Outcome::Unavailable
     );
     assert_eq!(cluster.read(KEY, ALL).values(), [value(1, &[])]);
+    corrupt(&mut cluster.nodes[2]);
+    assert_eq!(
+        cluster.run(KEY, Command::Read(Audience::All), ALL),
+        Outcome::Unreadable(token([1]))
+    );
 }
 
 #[test]
