@@ -29,6 +29,8 @@ pub(crate) mod message {
         GOSSIP = b'l';
         /// A query for bucket usage.
         USAGE = b'u';
+        /// A request for the watches of K2V polls that have fired.
+        WATCHES = b'w';
     }
 }
 
@@ -39,6 +41,16 @@ pub(crate) mod table {
     tags! {
         /// The keys of corrupt rows. The store adds an entry, and the replica removes it after repairing the row.
         CORRUPT_KEYS = b'!';
+        /// The sums of the K2V items of each bucket.
+        BUCKET_ITEM_SUMS = b'B';
+        /// K2V items, without the content of their values.
+        ITEMS = b'K';
+        /// The sums of the K2V items of each partition key.
+        PARTITION_KEY_SUMS = b'P';
+        /// The values of K2V items.
+        ITEM_VALUES = b'V';
+        /// The version vector of the K2V items of each partition.
+        ITEM_VECTORS = b'W';
         /// A single row: the last start of a version that maintains `TALLIES`.
         COUNTED_AT = b'U';
         /// The stamp ceiling of each partition.
@@ -124,12 +136,18 @@ mod tests {
         assert_eq!(message::CONDITION, b'h');
         assert_eq!(message::GOSSIP, b'l');
         assert_eq!(message::USAGE, b'u');
+        assert_eq!(message::WATCHES, b'w');
     }
 
     /// A failure means that existing data directories have become unreadable.
     #[test]
     fn table_tags_keep_their_released_values() {
         assert_eq!(table::CORRUPT_KEYS, b'!');
+        assert_eq!(table::BUCKET_ITEM_SUMS, b'B');
+        assert_eq!(table::ITEMS, b'K');
+        assert_eq!(table::PARTITION_KEY_SUMS, b'P');
+        assert_eq!(table::ITEM_VALUES, b'V');
+        assert_eq!(table::ITEM_VECTORS, b'W');
         assert_eq!(table::COUNTED_AT, b'U');
         assert_eq!(table::CEILINGS, b'c');
         assert_eq!(table::DISAGREEMENTS, b'd');

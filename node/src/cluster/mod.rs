@@ -28,6 +28,7 @@ pub use anti_entropy::Repairer;
 pub use anti_entropy::scrub::Scrubber;
 pub use changes::Changes;
 pub use common::amount::{Amount, Count};
+pub(crate) use common::item_keys;
 pub use common::limits::{LimitError, Limits};
 pub(crate) use comparison::{compare_now, recheck_blocks};
 pub(crate) use coordinator::Contention;
@@ -35,6 +36,7 @@ pub use coordinator::Coordinator;
 pub(crate) use coordinator::attempt_log::{AttemptLogs, Examined, LogUse};
 pub use coordinator::blocks::BlockError;
 pub use coordinator::conditional::Swapped;
+pub(crate) use coordinator::items::{ItemClient, ItemError, ItemPage};
 pub use coordinator::listing::Listed;
 pub use coordinator::operations::{ClusterError, Found};
 pub use coordinator::place::Target;
@@ -81,7 +83,7 @@ pub use transition::migration::{Gatekeeper, Movers};
 pub use transition::plan;
 pub use transition::remains::Remains;
 pub use wire::{
-    DecodeError, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, SINCE_EXTENDED_ROWS,
+    DecodeError, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS,
     SINCE_VERSIONING, decode, encode,
 };
-pub(crate) use wire::{extended_row, object_row};
+pub(crate) use wire::{ITEMS_FIELD, extended_row, has_items, object_row};

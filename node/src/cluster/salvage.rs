@@ -16,16 +16,18 @@ use trellis_spec::row::{BlockName, BucketId, Document, Inline, Row, VersionedKey
 use trellis_spec::version::RowId;
 use trellis_spec::version::lock::Lock;
 
+use super::common::item_keys::bucket_in;
 use super::common::keyspace::{PartitionEpoch, physical};
-use super::common::row_names::describe;
+use super::common::row_names::{describe, describe_item};
 use super::replica::cells::live_mut;
 use super::replica::corrupt::register_of;
+use super::replica::items::tables::{ITEM_TABLES, item_of};
 use super::replica::tallies::COUNTED_AT;
 use super::replica::versions::loaded::mark_of;
 use super::wire::{decode, encode};
 use crate::storage::salvage::{Remains, Remnant};
 use crate::storage::{CORRUPT_VALUE, OpenError, RowsError, corrupt_key};
-use crate::tags::table::{CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, LAYOUTS, TALLIES};
+use crate::tags::table::{CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, ITEM_VALUES, LAYOUTS, TALLIES};
 
 /// Keys that are read at a time.
 const PAGE_KEYS: usize = 4096;
@@ -66,6 +68,8 @@ struct Salvage<'a> {
     without_settings: Vec<(PartitionEpoch, Vec<u8>, Cell<Row>)>,
     /// The keys of lost registers, and `None` for other rows.
     lost: Vec<Option<Vec<u8>>>,
+    /// The keys of the K2V items that have lost a value.
+    lost_items: BTreeSet<Vec<u8>>,
 }
 
 /// Passes every row to keep to `put`.
@@ -79,6 +83,7 @@ pub(crate) fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result
         locked: BTreeSet::new(),
         without_settings: Vec::new(),
         lost: Vec::new(),
+        lost_items: BTreeSet::new(),
     };
     // Layouts form a chain. Without one of them the node starts from the first layout, and learns the others again.
     let mut has_layouts = true;
@@ -119,6 +124,13 @@ impl Salvage<'_> {
             (None, _) => {}
             (Some(Remnant::Value(value)), None) => (self.put)(stored.clone(), value)?,
             (Some(Remnant::Value(head)), Some((epoch, key))) => self.register(epoch, key, head)?,
+            // The repair of a corrupt row rebuilds it from the item's other rows, where that is possible.
+            (Some(Remnant::Lost), None) if stored.first().is_some_and(|table| ITEM_TABLES.contains(table)) => {
+                let value_of = item_of(stored).filter(|_| stored[0] == ITEM_VALUES);
+                self.lost_items.extend(value_of.map(<[u8]>::to_vec));
+                (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
+                (self.put)(corrupt_key(stored), Bytes::new())?;
+            }
             (Some(Remnant::Lost), None) => {
                 self.lost.push(None);
                 // Only the presence of a mark matters.
@@ -241,6 +253,12 @@ impl Salvage<'_> {
         };
         let describe = |key: &Option<Vec<u8>>| describe(key.as_deref(), key.as_deref().and_then(name));
         let mut lost: Vec<String> = self.lost.iter().map(describe).collect();
+        let bucket_name = |item: &[u8]| self.buckets.get(&bucket_in(item)).map(String::as_str);
+        lost.extend(
+            self.lost_items
+                .iter()
+                .map(|item| describe_item(item, bucket_name(item))),
+        );
         lost.sort();
         let unreachable = self
             .objects

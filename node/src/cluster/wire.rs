@@ -28,6 +28,19 @@ pub const SINCE_ANNOTATIONS: u32 = 6;
 pub const SINCE_AUTHENTICATED_ENCRYPTION: u32 = 7;
 /// The format in which buckets may have versioning.
 pub const SINCE_VERSIONING: u32 = 8;
+/// The format in which buckets may have K2V items.
+pub const SINCE_ITEMS: u32 = 9;
+
+/// The extended field that marks a bucket which has, or has had, K2V items. It is empty.
+pub(crate) const ITEMS_FIELD: u16 = 5;
+
+/// Whether this is the row of a bucket that has, or has had, K2V items.
+pub(crate) fn has_items(row: &Row) -> bool {
+    row.bucket().is_some()
+        && row
+            .extended()
+            .is_some_and(|extended| extended.fields.contains_key(&ITEMS_FIELD))
+}
 
 /// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of an
 /// encrypted object, and so cannot serve its ciphertext.
@@ -53,6 +66,7 @@ pub(crate) fn format_for(row: &Row) -> Option<u32> {
     let headers = headers.or_else(|| row.upload().map(|upload| &upload.headers));
     let headers = headers.or_else(|| row.annotation().map(|annotation| &annotation.text.headers));
     match row {
+        Row::Extended(_) if has_items(row) => Some(SINCE_ITEMS),
         Row::Version(_) | Row::AttemptLog(_) => Some(SINCE_VERSIONING),
         Row::Gate(gate) if gate.is_versioned() => Some(SINCE_VERSIONING),
         Row::Annotation(_) | Row::Extended(_) if headers.is_some_and(is_authenticated) => {

@@ -13,8 +13,8 @@ use super::{Lane, Message};
 
 /// Head and body together: a row with an inline body of 64 KiB, or a page of a listing.
 const CONTROL_MESSAGE_MAX_BYTES: usize = 1 << 20;
-/// A block of 4 MiB and what is said about it.
-const BULK_MESSAGE_MAX_BYTES: usize = (4 << 20) + (64 << 10);
+/// A K2V item in which the values of several replicas have merged. Older versions accept only a block of 4 MiB and its head.
+const BULK_MESSAGE_MAX_BYTES: usize = 8 << 20;
 
 /// Requests without an answer, on one connection.
 const CONTROL_CALLS_MAX: u32 = 4096;

@@ -43,7 +43,7 @@ pub use roster::{LaneState, LaneStatus, PeerStatus, Taken};
 use crate::env::Boxed;
 
 /// The newest version of the messages between nodes.
-pub const VERSION: u16 = 12;
+pub const VERSION: u16 = 13;
 /// Since this version, nodes tell each other how they are.
 pub(crate) const SINCE_CONDITION: u16 = 8;
 /// Since this version, they ask for parts of blocks.
@@ -56,6 +56,8 @@ pub(crate) const SINCE_EVENTS: u16 = 11;
 pub(crate) const SINCE_SUMMARIES: u16 = 11;
 /// Since this version, listings skip tombstones.
 pub(crate) const SINCE_SKIPS: u16 = 12;
+/// Since this version, they exchange K2V items.
+pub(crate) const SINCE_ITEM_CALLS: u16 = 13;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

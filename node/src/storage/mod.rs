@@ -16,6 +16,7 @@ pub(crate) mod log;
 mod memory;
 mod peek;
 mod progress;
+mod reverse;
 mod rows;
 pub(crate) mod salvage;
 #[cfg(test)]
@@ -36,5 +37,6 @@ pub(crate) use folder::{check_format as check_folder_format, is_locked};
 pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};
 pub use memory::{FileDamage, Flush, MemoryDisk, MemoryRows, StoreFile};
 pub(crate) use peek::has_other_rows;
+pub(crate) use reverse::start_of_last;
 pub use rows::{Batch, Change, Position, Room, Rows, RowsError, Taking, Verification, Versioned};
 pub(crate) use rows::{CORRUPT_VALUE, corrupt_key};

@@ -136,6 +136,12 @@ pub trait Rows: Send + Sync {
     /// and rows removed in that range that are not durably removed yet. A corrupt row is returned with a value that cannot be
     /// decoded.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError>;
+    /// The keys of the rows that [`scan`](Self::scan) would return, without reading their values.
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
+        let Versioned { value, written_at } = self.scan(from, to, limit)?;
+        let value = value.into_iter().map(|(key, _)| key).collect();
+        Ok(Versioned { value, written_at })
+    }
     /// Returns when `apply` would not block for want of memory; who waits here holds nothing that others need.
     fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
         Box::pin(std::future::ready(Ok(())))

@@ -16,6 +16,7 @@
 //! | `Versions` | Reads and changes of the keys of versioned buckets. |
 //! | `Committer` | Every write of an object, a delete marker or a tombstone. |
 //! | `Objects`, `Uploads` | Objects and multipart uploads. |
+//! | `Items` | K2V items. |
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 
 mod blocks_out;
@@ -30,6 +31,7 @@ mod ids;
 mod index;
 mod ingest;
 mod intents;
+mod items;
 mod keys;
 mod lifecycle;
 mod management;
@@ -63,6 +65,7 @@ use buckets::quota::Quotas;
 use commit::Committer;
 use credentials::CredentialCache;
 use events::Notifier;
+use items::Items;
 use keys::AccessKeys;
 use lifecycle::{LifecycleWork, LifecycleWorker};
 use object::Objects;
@@ -92,6 +95,7 @@ pub struct ClusterStore {
     access_keys: Arc<AccessKeys>,
     encryption_keys: Arc<EncryptionKeys>,
     notifier: Arc<Notifier>,
+    items: Arc<Items>,
     objects: Arc<Objects>,
     uploads: Arc<Uploads>,
     lifecycle: Arc<LifecycleWorker>,
@@ -151,6 +155,11 @@ impl ClusterStore {
             committer: committer.clone(),
             notifier: notifier.clone(),
         });
+        let items = Arc::new(Items {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            quotas: quotas.clone(),
+        });
         let uploads = Arc::new(Uploads {
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
@@ -180,6 +189,7 @@ impl ClusterStore {
             access_keys,
             encryption_keys,
             notifier,
+            items,
             objects,
             uploads,
             lifecycle,

@@ -13,14 +13,17 @@ use trellis_spec::register::{Fetch, Reply, Request, Settle};
 use trellis_spec::row::{Address, Row, RowKey, bucket_of, gate_of};
 use trellis_spec::stamp::Stamp;
 
+use super::items;
+use crate::cluster::common::item_keys::bucket_in;
 use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
-use crate::cluster::common::row_names::describe;
+use crate::cluster::common::row_names::{describe, describe_item};
 use crate::cluster::coordinator::place::{Place, Spread, Subject, Target};
 use crate::cluster::coordinator::{Contention, Coordinator};
 use crate::cluster::health::absence::absent_nodes;
 use crate::cluster::inventory::corrupt::CorruptRows;
 use crate::cluster::replica::Payload;
 use crate::cluster::replica::corrupt::{Corrupt, register_of};
+use crate::cluster::replica::items::tables::item_of;
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
 use crate::link::Lane;
@@ -58,7 +61,9 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
             .repairs()
             .corrupt
             .extend(keys.iter().filter_map(partition));
+        let mut audited = BTreeSet::new();
         for key in &keys {
+            items::repair_row(coordinator, key, &mut audited).await;
             if !matches!(repair(coordinator, key).await, Ok(Corrupt::Resolved)) {
                 remaining.push(key);
             }
@@ -145,11 +150,15 @@ async fn restore_body(
 
 async fn name(coordinator: &Coordinator, stored: &[u8]) -> String {
     let mut bucket_name = None;
-    if let Some(bucket) = register_of(stored).and_then(|(_, key)| bucket_of(key)) {
+    let of_register = register_of(stored).and_then(|(_, key)| bucket_of(key));
+    if let Some(bucket) = of_register.or_else(|| item_of(stored).map(bucket_in)) {
         let found = coordinator
             .read(&Target::of(Address::bucket(bucket)), Fetch::Head)
             .await;
         bucket_name = found.ok().and_then(|found| Some(found.live()?.bucket()?.name.clone()));
     }
-    describe(register_of(stored).map(|(_, key)| key), bucket_name.as_deref())
+    match item_of(stored) {
+        Some(item) => describe_item(item, bucket_name.as_deref()),
+        None => describe(register_of(stored).map(|(_, key)| key), bucket_name.as_deref()),
+    }
 }

@@ -8,6 +8,7 @@
 //! What is known of it is kept as [`Evidence`](super::Evidence).
 
 mod corrupt_rows;
+mod items;
 pub(super) mod scrub;
 pub(crate) mod scrub_log;
 
@@ -195,9 +196,27 @@ impl Repairer {
         }
     }
 
+    /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
+    async fn look(&self, partition: Partition, now: Duration) -> Option<Look> {
+        let look = self.look_at_leaves(partition, now).await?;
+        if self.coordinator.replica.is_of_blocks(partition) {
+            return Some(look);
+        }
+        let Err(interrupted) = self.movers.repair_items(partition).await else {
+            return Some(look);
+        };
+        if interrupted.is_full() {
+            self.repairs().copies.note_compared(partition, true);
+        }
+        let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
+        workers.failed(env, Worker::Comparison, &interrupted);
+        tracing::debug!(?partition, %interrupted, "repair of items interrupted; it will be retried");
+        Some(Look::Doubtful)
+    }
+
     /// Compares, and syncs the leaves in which that shows a difference; nothing if too few answered.
     #[boxed]
-    async fn look(&self, partition: Partition, now: Duration) -> Option<Look> {
+    async fn look_at_leaves(&self, partition: Partition, now: Duration) -> Option<Look> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         // In a transition, those who are due sync anyway, and the others are compared when it is over.
         if place.view.lo < place.view.hi {

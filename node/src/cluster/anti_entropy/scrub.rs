@@ -16,8 +16,8 @@ use std::time::Duration;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, Placement};
 
-use super::corrupt_rows;
 use super::scrub_log::{PassSoFar, ScrubLog};
+use super::{corrupt_rows, items};
 use crate::cluster::blocks::keeper::Keeper;
 use crate::cluster::common::amount::Amount;
 use crate::cluster::common::kept::Read;
@@ -118,6 +118,13 @@ impl Scrubber {
     async fn read_rows(&self) {
         let replica = &self.coordinator.replica;
         for partition in replica.partitions() {
+            if !replica.is_of_blocks(partition) {
+                match items::audit(&self.coordinator, partition).await {
+                    Ok(false) => {}
+                    Ok(true) => self.rows_differ(partition),
+                    Err(error) => tracing::warn!(?partition, %error, "the scrub skips the K2V items of this partition"),
+                }
+            }
             match self.read_rows_of(partition).await {
                 Ok(Read::Some | Read::All) => {}
                 Ok(Read::Differing) => self.rows_differ(partition),

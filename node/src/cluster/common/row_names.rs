@@ -4,6 +4,8 @@ use trellis_s3api::object::hex;
 use trellis_spec::row::{VersionedKey, bucket_of};
 use trellis_spec::version::{RowId, VersionId};
 
+use super::item_keys::{bucket_in, names_in};
+
 /// Describes the register with this key; `None` is a row of another table. `bucket_name` is the name of its bucket, if known.
 pub(crate) fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String {
     let Some((key, (table, rest))) = key.and_then(|key| Some((key, key.split_first()?))) else {
@@ -39,6 +41,13 @@ pub(crate) fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String 
         (None, b'm') => format!("the block list of the version {}", hex(rest.get(..16).unwrap_or(rest))),
         (None, _) => format!("the cluster setting {}", printable(rest)),
     }
+}
+
+/// Describes the K2V item with this key.
+pub(crate) fn describe_item(key: &[u8], bucket_name: Option<&str>) -> String {
+    let bucket = bucket_name.map_or_else(|| hex(&bucket_in(key).0), str::to_owned);
+    let (partition, sort) = names_in(key);
+    format!("the K2V item with partition key {partition:?} and sort key {sort:?} in bucket {bucket}")
 }
 
 /// The text with control characters escaped, so that it is safe to print on a terminal.

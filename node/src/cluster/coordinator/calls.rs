@@ -113,7 +113,7 @@ impl Calls {
                     | Answer::Reported(_)
                     | Answer::Forgotten(_) => return answered,
                     Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => return answered,
-                    Answer::Full | Answer::Failed => return answered,
+                    Answer::Items { .. } | Answer::Full | Answer::Failed => return answered,
                 }
             }
         })

@@ -63,10 +63,10 @@ pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
             Response::Scan(_) => Err(Miss::Unreached),
         },
         Answer::Current(_) | Answer::Versions { .. } => Err(Miss::Unreached),
-        Answer::Stored => Ok(()),
+        Answer::Stored | Answer::Items { is_rejected: false, .. } => Ok(()),
         Answer::Full => Err(Miss::Full),
         Answer::Failed => Err(Miss::Failed),
-        Answer::Refused(_) | Answer::NeedData => Err(Miss::Unreached),
+        Answer::Refused(_) | Answer::NeedData | Answer::Items { .. } => Err(Miss::Unreached),
         Answer::Scanned(_)
         | Answer::Summaries(_)
         | Answer::Deleted(_)

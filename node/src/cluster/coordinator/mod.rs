@@ -10,6 +10,7 @@ mod compat;
 pub(super) mod conditional;
 pub(super) mod contact;
 mod inquiry;
+pub(super) mod items;
 pub(super) mod listing;
 pub(super) mod misses;
 pub(super) mod operations;
@@ -49,6 +50,8 @@ use crate::env::seeded::{NodeFlaw, lacks};
 use crate::env::{Boxed, Env};
 use crate::link::{Lane, Network, PeerId};
 use calls::Calls;
+use items::Dots;
+use items::listeners::Listeners;
 use misses::{Owed, took};
 use place::{Place, Subject};
 pub(crate) use retry::Contention;
@@ -79,6 +82,8 @@ pub struct Coordinator {
     pub(crate) replica: Arc<Replica>,
     pub(crate) calls: Calls,
     issuer: Mutex<Issuer>,
+    dots: Dots,
+    listeners: Listeners,
     /// How fast work in the background goes.
     pub(crate) throttle: Throttle,
 }
@@ -95,6 +100,8 @@ impl Coordinator {
         let calls = Calls::new(env.clone(), &limits, replica.clone(), network);
         let throttle = Throttle::new(env.clone(), &limits, replica.clone());
         Coordinator {
+            dots: Dots::default(),
+            listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,
             limits,
             turns: Turns::new(),

@@ -117,6 +117,9 @@ fn gate_in(answer: &Answer) -> Option<(Gate, bool)> {
     if let Answer::Row { reply, gate } = answer {
         return Some((*gate, matches!(reply, Reply::Gated)));
     }
+    if let Answer::Items { gate, .. } = answer {
+        return Some((*gate, false));
+    }
     let Answer::Key { response, gate } = answer else {
         return None;
     };

@@ -3,14 +3,14 @@
 //! [`trellis_spec::usage`] decides which replicas are queried and when a result is exact. This module batches the requests,
 //! and adds timeouts and retries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::row::{BucketId, Placement};
+use trellis_spec::row::{BucketId, ITEM_SHARDS, Placement};
 pub use trellis_spec::usage::Usage;
 use trellis_spec::usage::{Report, estimate, voters};
 
@@ -86,17 +86,31 @@ impl Asked {
 
 impl Coordinator {
     /// What buckets hold whose indexes have so many shards. One is missing where no replica can tell.
-    #[boxed]
     pub async fn usage(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
+        self.usage_with_items(buckets, shards, &BTreeSet::new()).await
+    }
+
+    /// The same, including the K2V items of the buckets in `with_items`.
+    #[boxed]
+    pub(crate) async fn usage_with_items(
+        &self,
+        buckets: &[BucketId],
+        shards: u16,
+        with_items: &BTreeSet<BucketId>,
+    ) -> BTreeMap<BucketId, Usage> {
         let mut usage = BTreeMap::new();
-        for some in buckets.chunks(BUCKETS_MAX) {
-            let mut asked = self.ask(some, shards).await;
+        let at_a_time = match with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
+            true => BUCKETS_MAX,
+            false => BUCKETS_MAX / usize::from(ITEM_SHARDS),
+        };
+        for some in buckets.chunks(at_a_time) {
+            let mut asked = self.ask(some, shards, with_items).await;
             for _ in 1..ROUNDS {
                 if asked.iter().all(Asked::is_agreed) {
                     break;
                 }
                 self.env.clock.sleep(PAUSE).await;
-                asked = self.ask(some, shards).await;
+                asked = self.ask(some, shards, with_items).await;
             }
             usage.extend(summed(&asked));
         }
@@ -104,16 +118,31 @@ impl Coordinator {
     }
 
     /// The same after one question, whether or not a majority agrees.
-    #[boxed]
     pub async fn usage_now(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
-        summed(&self.ask(buckets, shards).await)
+        self.usage_now_with_items(buckets, shards, &BTreeSet::new()).await
     }
 
-    async fn ask(&self, buckets: &[BucketId], shards: u16) -> Vec<Asked> {
+    /// The same, including the K2V items of the buckets in `with_items`.
+    #[boxed]
+    pub(crate) async fn usage_now_with_items(
+        &self,
+        buckets: &[BucketId],
+        shards: u16,
+        with_items: &BTreeSet<BucketId>,
+    ) -> BTreeMap<BucketId, Usage> {
+        summed(&self.ask(buckets, shards, with_items).await)
+    }
+
+    async fn ask(&self, buckets: &[BucketId], shards: u16, with_items: &BTreeSet<BucketId>) -> Vec<Asked> {
         let mut partitions: BTreeMap<Partition, Asked> = BTreeMap::new();
         for bucket in buckets {
-            for shard in 0..shards {
-                let asked = self.asked(&Placement::Index(*bucket, shard));
+            let item_shards = if with_items.contains(bucket) { ITEM_SHARDS } else { 0 };
+            let of_items = (0..item_shards).map(|shard| Placement::Items(*bucket, shard));
+            for placement in (0..shards)
+                .map(|shard| Placement::Index(*bucket, shard))
+                .chain(of_items)
+            {
+                let asked = self.asked(&placement);
                 let asked = partitions.entry(asked.partition).or_insert(asked);
                 if asked.buckets.last() != Some(bucket) {
                     asked.buckets.push(*bucket);

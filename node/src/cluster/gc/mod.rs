@@ -1,4 +1,5 @@
 //! Garbage collection: blocks that nothing refers to, and old tombstones.
 
 pub(super) mod blocks;
+mod items;
 pub(super) mod tombstones;

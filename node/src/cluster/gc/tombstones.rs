@@ -22,6 +22,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{deleted, is_unsettled};
 use trellis_spec::trace::JudgedRow;
 
+use super::items;
 use crate::cluster::common::amount::Amount;
 use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
 use crate::cluster::coordinator::place::{Place, Spread, Subject};
@@ -124,6 +125,10 @@ impl TombstoneGc {
         workers.begin(env, Worker::TombstoneGc, mine.len() as u64);
         let mut waiting = 0_u64;
         for partition in mine {
+            let before_ms = self.until_us(partition) / 1000;
+            if let Err(error) = items::collect(&coordinator, partition, before_ms, &mut self.forgot.tombstones).await {
+                tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
+            }
             match self.walk(partition).await {
                 Ok(Left::Nothing) => {}
                 Ok(Left::Something) => waiting += 1,

@@ -18,6 +18,7 @@ use trellis_spec::row::{Blob, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 
+use super::items::tables::ITEM_TABLES;
 use super::summary::Listable;
 use super::writer::{Trees, Writer};
 use crate::cluster::common::kept::{PartitionLocks, Shared};
@@ -176,9 +177,9 @@ impl Cells {
     /// The first epoch at or after `from` on which there is anything.
     pub(crate) fn next_epoch(&self, from: PartitionEpoch) -> Result<Option<PartitionEpoch>, CellsError> {
         let mut next = None;
-        for table in [HEADS, FLOORS] {
-            let found = self.rows.scan(&physical(table, from, &[]), &[table + 1], 1)?.value;
-            let epoch = found.first().and_then(|(key, _)| epoch_of(key));
+        for table in [HEADS, FLOORS].into_iter().chain(ITEM_TABLES) {
+            let found = self.rows.keys(&physical(table, from, &[]), &[table + 1], 1)?.value;
+            let epoch = found.first().and_then(|key| epoch_of(key));
             next = next.into_iter().chain(epoch).min();
         }
         Ok(next)

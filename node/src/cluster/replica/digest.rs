@@ -98,7 +98,7 @@ impl Replica {
                 self.durable(sum.written_at).await?;
                 if let Summed::Values { .. } = summed {
                     let held = Count {
-                        amount: sum.value.amount,
+                        amount: sum.value.amount.plus(self.item_amount(at.partition)),
                         ..self.count()
                     };
                     self.repairs().copies.note_held(at.partition, held);

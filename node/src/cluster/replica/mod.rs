@@ -9,7 +9,9 @@ mod deleted;
 pub(super) mod digest;
 pub(super) mod fencing;
 pub(super) mod floors;
+pub(super) mod items;
 mod partitions;
+mod payload;
 pub(super) mod pull;
 pub(super) mod room;
 pub(super) mod scan;
@@ -21,6 +23,7 @@ pub(super) mod usage;
 pub(super) mod versions;
 pub(super) mod writer;
 
+pub(crate) use payload::Payload;
 pub use service::ReplicaService;
 
 use std::sync::Arc;
@@ -54,46 +57,18 @@ use crate::trace::Recorder;
 use cells::Cells;
 use fencing::{Refused, RequestContext};
 use floors::Inflows;
+use items::Items;
 use writer::{Mark, RowChange};
 
 /// An answer and the block that travels behind it.
 pub(crate) type Answered = (Answer, Bytes);
-
-/// What comes with a request.
-pub(crate) enum Payload {
-    /// Nothing.
-    Nothing,
-    /// A block that this node named.
-    Named(Block),
-    /// Data that a peer sent: whether they are the block that they are said to be is to be checked.
-    Received(Bytes),
-}
-
-impl Payload {
-    /// The block of this name.
-    fn into_block(self, name: BlockName) -> Block {
-        match self {
-            Payload::Named(block) => block,
-            Payload::Received(data) => Block::received(name, data),
-            Payload::Nothing => Block::received(name, Bytes::new()),
-        }
-    }
-
-    /// The bytes that travel behind the request.
-    pub(crate) fn into_bytes(self) -> Bytes {
-        match self {
-            Payload::Named(block) => block.into_data(),
-            Payload::Received(data) => data,
-            Payload::Nothing => Bytes::new(),
-        }
-    }
-}
 
 /// One node's rows and blocks, as its peers see them.
 pub struct Replica {
     pub(super) env: Env,
     pub(super) layouts: Arc<Layouts>,
     pub(super) cells: Cells,
+    items: Items,
     pub(super) keeper: Keeper,
     repairs: Repairs,
     /// Syncs that pull rows into this node.
@@ -130,6 +105,7 @@ impl Replica {
             env,
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_tallies(has_tallies),
+            items: Items::new(),
             repairs: Repairs::default(),
             inflows: Inflows::default(),
             limits,
@@ -292,6 +268,10 @@ impl Replica {
             Call::PullReferences { extent, after, limit } => {
                 Box::pin(self.pull_references(at, &extent, after, limit)).await
             }
+            Call::Items => match self.answer_items(at, payload.into_bytes()).await {
+                Ok(answered) => return answered,
+                Err(refused) => Err(refused),
+            },
             Call::Report(keys) => Box::pin(self.report(at, &keys)).await,
             Call::Forget(tombstones) => Box::pin(self.forget(at, &tombstones)).await,
         };

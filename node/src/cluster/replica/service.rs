@@ -44,6 +44,9 @@ impl Replica {
         if let Some(answer) = self.answer_events(&message) {
             return answer;
         }
+        if let Some(answer) = self.answer_listen(&message).await {
+            return answer;
+        }
         note_small_request();
         let (answer, body) = match decode::<Envelope>(&message.head) {
             Ok(envelope) => self.answer(envelope, Payload::Received(message.body)).await,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use trellis_spec::causal::index::Totals;
 use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::row::BucketId;
 
@@ -51,12 +52,24 @@ impl Replica {
     }
 
     async fn usage_in(&self, at: RequestContext, buckets: &[BucketId]) -> Result<Option<Vec<Tally>>, Refused> {
-        let told = {
+        let (epoch, told) = {
             let mut rows = self.cells.lock(at.partition);
             let epoch = PartitionEpoch::of(&self.enter(at)?);
-            rows.tallies(epoch, buckets)?
+            (epoch, rows.tallies(epoch, buckets)?)
         };
-        let Some(told) = told else { return Ok(None) };
+        let Some(mut told) = told else { return Ok(None) };
+        // A K2V item with a live value counts as an object.
+        for (tally, bucket) in told.value.iter_mut().zip(buckets) {
+            let items = self.item_sums(epoch, *bucket)?;
+            let Totals { counts, digest } = items.value.totals;
+            *tally = tally.plus(Tally {
+                objects: counts.entries,
+                bytes: counts.bytes,
+                uploads: 0,
+                written_by: digest,
+            });
+            told.written_at = told.written_at.max(items.written_at);
+        }
         self.durable(told.written_at).await?;
         Ok(Some(told.value))
     }

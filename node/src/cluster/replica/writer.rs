@@ -16,6 +16,7 @@ use trellis_spec::stamp::Stamp;
 use super::cells::{Cells, inline_is_apart, live_mut};
 use super::corrupt::Ceilings;
 use super::deleted::Stretches;
+use super::items::tables::ITEM_TABLES;
 use super::sums::{Sum, Sums};
 use super::tallies::Counted;
 use super::versions::loaded::mark_of;
@@ -214,11 +215,14 @@ impl<'a> Writer<'a> {
         self.trees.counted.remove(&epoch);
         self.trees.deleted.remove(&epoch);
         let mut removed = 0;
-        for table in [TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS] {
+        for table in ITEM_TABLES
+            .into_iter()
+            .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS])
+        {
             let start = physical(table, epoch, &[]);
-            let found = self.cells.rows.scan(&start, &end_of(&start), limit)?.value;
+            let found = self.cells.rows.keys(&start, &end_of(&start), limit)?.value;
             removed += found.len();
-            let batch: Batch = found.into_iter().map(|(key, _)| (key, Change::Remove)).collect();
+            let batch: Batch = found.into_iter().map(|key| (key, Change::Remove)).collect();
             if !batch.is_empty() {
                 self.cells.rows.apply_within(batch, Room::Upkeep)?;
             }

@@ -137,6 +137,10 @@ impl Rows for DiskRows {
         self.engine.scan(from, to, limit)
     }
 
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
+        self.engine.keys(from, to, limit)
+    }
+
     fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
         Box::pin(self.engine.ready())
     }

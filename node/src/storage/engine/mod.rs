@@ -197,6 +197,12 @@ impl Engine {
         Err(self.fail("the index points to missing segments"))
     }
 
+    pub(crate) fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
+        let Versioned { value, written_at } = self.snapshot(from, to, limit)?;
+        let value = value.into_iter().map(|(key, _)| key).collect();
+        Ok(Versioned { value, written_at })
+    }
+
     /// The rows of a range at one moment: the table's and the index's, which must not move between the two looks.
     fn snapshot(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Row)>>, RowsError> {
         let still = self.gate.read().unwrap_or_else(PoisonError::into_inner);

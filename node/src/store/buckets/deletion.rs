@@ -1,11 +1,12 @@
 //! Deleting a bucket: carries out the steps of `trellis_spec::gate::Deletion`.
 //!
-//! Only objects, versions and delete markers keep a bucket from being deleted. Uploads that nobody completed go with it, and the collector gives the
-//! space of their parts back (`trellis_spec::block::Dead::with_bucket`).
+//! Only objects, versions, delete markers and live K2V values keep a bucket from being deleted. Uploads that nobody completed
+//! go with it, and the collector gives the space of their parts back (`trellis_spec::block::Dead::with_bucket`).
 
 use futures_util::future::join_all;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::store::items::KeyRange;
 use trellis_spec::gate::{
     DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped, may_decide,
 };
@@ -17,7 +18,8 @@ use trellis_spec::stamp::Stamp;
 use super::Buckets;
 use super::row::BucketRow;
 use super::versioning::open_gate;
-use crate::cluster::{ClusterError, Target, watched};
+use crate::cluster::item_keys::ItemRange;
+use crate::cluster::{ClusterError, ItemClient, Target, watched};
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
 use crate::store::ids::bucket_id;
@@ -36,7 +38,18 @@ impl Buckets {
         let me = self.coordinator.fresh_op();
         let mut deletion = watched::deletion(self.coordinator.replica.recorder(), id);
         let mut doubtful = Vec::new();
-        let view = || self.coordinator.place(&BucketIndex::from_id(id).placement()).view;
+        let view = || {
+            let index = self.coordinator.place(&BucketIndex::from_id(id).placement());
+            let items = self
+                .coordinator
+                .item_places(id)
+                .into_iter()
+                .filter(|_| self.marked.contains(id));
+            items
+                .map(|(_, place)| place.view)
+                .chain([index.view])
+                .collect::<Vec<_>>()
+        };
         let mut closed_under = view();
         let (mut step, mut open) = (deletion.step(), Gate::Open);
         loop {
@@ -110,7 +123,11 @@ impl Buckets {
     }
 
     async fn hold_gate(&self, id: BucketId, open: Gate, state: GateState) -> Result<Held, StoreError> {
-        match self.set_gate(id, state.gate.combined(open), state.ballot).await {
+        let (index, items) = tokio::join!(
+            self.set_gate(id, state.gate.combined(open), state.ballot),
+            self.set_item_gates(id, state.gate.is_closed(), state.ballot)
+        );
+        match index.and(items) {
             Ok(()) => Ok(Held::Set),
             // Too few took it: either something newer stands there, or they cannot be reached. Nothing is decided.
             Err(ClusterError::Unknown) => Ok(Held::Newer),
@@ -122,10 +139,15 @@ impl Buckets {
     /// that are not on a majority.
     async fn find_contents(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<Option<Vec<RowKey>>, StoreError> {
         let index = BucketIndex::from_id(id);
-        match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
-            None if open.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await,
-            found => Ok(found),
+        let found = match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
+            None if open.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await?,
+            found => found,
+        };
+        if found.is_some() || !self.marked.contains(id) {
+            return Ok(found);
         }
+        let items = ItemClient::new(&self.coordinator).emptiness(id, ballot).await;
+        Ok((items.map_err(read_failed)? == Emptiness::Live).then(Vec::new))
     }
 
     async fn find_live_rows(
@@ -162,6 +184,13 @@ impl Buckets {
             let _ = self.coordinator.read_from_all(&target).await;
         });
         join_all(reads).await;
+        if self.marked.contains(id) {
+            // Reading the index repairs the partition keys on which the replicas disagree.
+            let index = ItemRange::new(id.0.to_vec(), &KeyRange::default());
+            let _ = ItemClient::new(&self.coordinator)
+                .read_index(&index, UNCONFIRMED_MAX)
+                .await;
+        }
     }
 
     /// The name goes last; what fails here is made up for by the next request that creates a bucket of that name.

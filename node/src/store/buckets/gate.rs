@@ -68,7 +68,7 @@ impl Buckets {
 
     /// The bucket that a request was about is gone. If its name stands for another one by now, the client shall ask
     /// again: what it found was out of date.
-    async fn gone(&self, bucket: &BucketInfo) -> StoreError {
+    pub(super) async fn gone(&self, bucket: &BucketInfo) -> StoreError {
         self.cache.remove(&bucket.name);
         match self.named(&bucket.name).await {
             Ok(Some((_, id))) if id != bucket_id(bucket) => StoreError::SlowDown,
@@ -117,7 +117,8 @@ impl Buckets {
     }
 
     async fn open_gate(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<BehindGate, StoreError> {
-        match self.set_gate(id, open, ballot).await {
+        let (index, items) = tokio::join!(self.set_gate(id, open, ballot), self.set_item_gates(id, false, ballot));
+        match index.and(items) {
             // Refused by something newer: the next look will see it.
             Ok(()) | Err(ClusterError::Unknown) => Ok(BehindGate::Open),
             Err(error) => Err(write_failed(error)),

@@ -4,6 +4,7 @@ mod aliases;
 mod deletion;
 pub(crate) mod exposure;
 pub(super) mod gate;
+mod items;
 mod listing;
 mod pending;
 pub(crate) mod quota;
@@ -32,6 +33,7 @@ use super::support::CoordinatorExt;
 use super::{read_failed, write_failed};
 use crate::cluster::{Coordinator, Swapped, Target};
 use crate::env::boxed;
+use items::MarkedBuckets;
 use row::BucketRow;
 use versioning::VersionedBucket;
 
@@ -56,6 +58,7 @@ pub(super) struct Buckets {
     coordinator: Arc<Coordinator>,
     cache: Arc<Cache<BucketName, KnownBucket>>,
     credentials: Arc<CredentialCache>,
+    marked: Arc<MarkedBuckets>,
 }
 
 impl Buckets {
@@ -63,6 +66,7 @@ impl Buckets {
         Buckets {
             cache: Arc::new(Cache::new(&coordinator)),
             credentials,
+            marked: Arc::default(),
             coordinator,
         }
     }
@@ -127,7 +131,10 @@ impl Buckets {
     pub(super) async fn bucket_by_id(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
         let target = Target::of(Address::bucket(id));
         let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
-        let bucket = found.live().and_then(Row::bucket);
+        let bucket = found
+            .live()
+            .inspect(|row| self.marked.observe(row))
+            .and_then(Row::bucket);
         Ok(bucket
             .filter(|bucket| bucket.state != BucketState::Deleted)
             .and_then(info))
@@ -283,6 +290,7 @@ impl Buckets {
         let Some(row) = accepted.content.live() else {
             return Ok(None);
         };
+        self.marked.observe(row);
         let unreadable = || StoreError::Internal(format!("cannot decode the metadata of bucket {id:?}"));
         let (op, ballot) = (accepted.op, accepted.ballot);
         let row = BucketRow::read(row).ok_or_else(unreadable)?;

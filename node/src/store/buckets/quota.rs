@@ -194,6 +194,18 @@ impl Quotas {
         self.admit_write(bucket, target, Write::Row(new)).await
     }
 
+    /// Whether the bucket has a quota.
+    pub(crate) async fn applies_to(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
+        Ok(!Quota::of(&*self.buckets.settings_at_hand(bucket).await?).is_none())
+    }
+
+    /// Reserves space for writes of K2V items that add so much to the bucket.
+    pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Held) -> Result<Admitted, StoreError> {
+        // The gate stands in for the row that a write replaces, because it counts for nothing.
+        self.admit_more(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
+            .await
+    }
+
     /// Reserves space for the object that a multipart upload becomes.
     pub(crate) async fn admit_completed(
         &self,
@@ -270,7 +282,10 @@ impl Quotas {
         write: Write,
     ) -> Result<Effect, StoreError> {
         let ids = [bucket_id(bucket)];
-        let usage = self.coordinator.usage_now(&ids, BucketIndex::SHARDS);
+        let with_items = self.buckets.marked_among(&ids);
+        let usage = self
+            .coordinator
+            .usage_now_with_items(&ids, BucketIndex::SHARDS, &with_items);
         let (usage, found) = tokio::join!(usage, self.coordinator.read(target, Fetch::Head));
         let found = found.map_err(read_failed)?;
         // While versioning is enabled, a new version replaces nothing.

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use trellis_s3api::settings::Settings;
 use trellis_spec::row::{Base, Blob, BlockName, Bucket, Document, Extended, Inline, Row};
 
+use crate::cluster::ITEMS_FIELD;
+
 /// All that a bucket's row says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) struct BucketRow {
@@ -43,6 +45,17 @@ impl BucketRow {
             settings: Arc::new(settings),
             fields: extended.fields.clone(),
         })
+    }
+
+    /// Whether the bucket has, or has had, K2V items.
+    pub(super) fn has_items(&self) -> bool {
+        self.fields.contains_key(&ITEMS_FIELD)
+    }
+
+    /// The row of the bucket after its first K2V item.
+    pub(super) fn with_items(mut self) -> Self {
+        self.fields.insert(ITEMS_FIELD, Blob::from(&[][..]));
+        self
     }
 
     /// The row that says this.

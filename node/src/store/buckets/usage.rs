@@ -13,7 +13,11 @@ impl Buckets {
     /// What buckets hold, in one round trip for all of them. One is missing where no replica can tell.
     pub(crate) async fn usage(&self, buckets: &[BucketInfo]) -> BTreeMap<BucketId, Usage> {
         let ids: Vec<_> = buckets.iter().map(bucket_id).collect();
-        let usage = self.coordinator.usage(&ids, BucketIndex::SHARDS).await;
+        let with_items = self.marked_among(&ids);
+        let usage = self
+            .coordinator
+            .usage_with_items(&ids, BucketIndex::SHARDS, &with_items)
+            .await;
         usage.into_iter().map(|(id, usage)| (BucketId(id.0), usage)).collect()
     }
 }

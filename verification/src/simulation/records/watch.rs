@@ -66,7 +66,7 @@ fn event(asked: &Call, told: &Answer) -> Option<&'static str> {
         (Call::StoreBlock(_) | Call::ReferBlock(_), _) => None,
         (Call::Forget(_), Answer::Forgotten(0)) => Some("nothing could be forgotten"),
         (Call::FetchBlock(_) | Call::FetchWithin { .. } | Call::Pull { .. } | Call::PullReferences { .. }, _) => None,
-        (Call::Digest(_) | Call::Leaves(_), _) => None,
+        (Call::Digest(_) | Call::Leaves(_) | Call::Items, _) => None,
         (Call::Report(_) | Call::Forget(_), _) => None,
     }
 }

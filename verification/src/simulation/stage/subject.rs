@@ -121,7 +121,7 @@ impl Rows {
             }
             Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,
             Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
-            Call::Digest(_) | Call::Leaves(_) | Call::Report(_) | Call::Forget(_) => None,
+            Call::Digest(_) | Call::Leaves(_) | Call::Report(_) | Call::Forget(_) | Call::Items => None,
         }
     }
 
@@ -143,7 +143,7 @@ impl Rows {
             Answer::Stored => Said::Kept,
             Answer::NeedData => Said::NeedData,
             Answer::Block | Answer::NoBlock => Said::Rows,
-            Answer::Reported(_) | Answer::Forgotten(_) => Said::Rows,
+            Answer::Reported(_) | Answer::Forgotten(_) | Answer::Items { .. } => Said::Rows,
             Answer::Refused(_) | Answer::Full | Answer::Failed => Said::Refused,
         })
     }
@@ -166,7 +166,7 @@ pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
         Call::StoreBlock(reference) | Call::ReferBlock(reference) => Some(reference),
         Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => None,
         Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
-        Call::FetchBlock(_) | Call::Pull { .. } => None,
+        Call::FetchBlock(_) | Call::Pull { .. } | Call::Items => None,
         Call::Digest(_) | Call::Leaves(_) | Call::PullReferences { .. } => None,
         Call::Report(_) | Call::Forget(_) | Call::FetchWithin { .. } => None,
     }

@@ -14,6 +14,7 @@
 mod blocks;
 mod entering;
 mod gap;
+mod items;
 mod leave;
 mod pace;
 mod rows;
@@ -220,6 +221,14 @@ impl Movers {
         sync.run().await
     }
 
+    /// Imports the K2V items that this node lacks from the other replicas of a partition.
+    #[boxed]
+    pub(crate) async fn repair_items(&self, partition: Partition) -> Result<(), Interrupted> {
+        self.syncing(partition, Doubtful(LeafSet::default()))?
+            .repair_items()
+            .await
+    }
+
     /// Works forever. Floors come before rows, of all partitions at once: until this node has them, clients wait.
     pub async fn run(self) {
         futures_util::future::join(self.keep_open(), self.keep_synced()).await;
@@ -332,6 +341,9 @@ impl Movers {
             return Err(Interrupted::Unreached);
         }
         sync.measure().await;
+        if !self.coordinator.replica.is_of_blocks(partition) {
+            sync.take_over_items().await?;
+        }
         let Some(compared) = sync.compare().await? else {
             return sync.run().await;
         };

@@ -119,7 +119,7 @@ impl<S: Scope> Syncing<'_, S> {
             | Answer::NeedData => SyncStep::Wait,
             Answer::Block | Answer::NoBlock | Answer::References { .. } => SyncStep::Wait,
             Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => SyncStep::Wait,
-            Answer::Digest { .. } | Answer::Leaves(_) => SyncStep::Wait,
+            Answer::Digest { .. } | Answer::Leaves(_) | Answer::Items { .. } => SyncStep::Wait,
             Answer::Reported(_) | Answer::Forgotten(_) | Answer::Full | Answer::Failed => SyncStep::Wait,
         }
     }

@@ -1,0 +1,336 @@
+//! The [`ItemStore`] of a cluster: K2V requests in terms of quorum operations on items.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::quota::Held;
+use trellis_s3api::store::items::{
+    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+};
+use trellis_spec::causal::{Counts, ITEM_BYTES_MAX, ITEM_VALUES_MAX, MARKER_CHARS_MAX, Marker, Siblings, Token};
+use trellis_spec::row::{Blob, RowKey};
+
+use super::buckets::Buckets;
+use super::buckets::gate::BehindGate;
+use super::buckets::quota::Quotas;
+use super::ids::bucket_id;
+use super::{ClusterStore, read_failed, write_failed};
+use crate::cluster::item_keys::{ItemRange, item_key, names_in, partition_prefix};
+use crate::cluster::{ClusterError, Coordinator, ItemClient, ItemError, ItemPage};
+use crate::env::boxed;
+use crate::env::seeded::NodeRules;
+
+/// The number of writes of one batch that are in flight at a time.
+const CONCURRENT_WRITES: usize = 1_000;
+/// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
+const GATED_ATTEMPTS: usize = 3;
+
+/// The K2V items of all buckets.
+pub(super) struct Items {
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) buckets: Arc<Buckets>,
+    pub(super) quotas: Arc<Quotas>,
+}
+
+/// An [`ItemWrite`] that has been validated.
+struct Write {
+    key: RowKey,
+    token: Token,
+    bytes: Option<Blob>,
+}
+
+impl Items {
+    #[boxed]
+    async fn write_all(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
+        let parse = |write: ItemWrite| {
+            Ok(Write {
+                key: key_of(bucket, &write.key),
+                token: write.token.as_deref().map(parse_token).transpose()?.unwrap_or_default(),
+                bytes: write.value.as_deref().map(Blob::from),
+            })
+        };
+        let writes: Vec<Write> = writes.into_iter().map(parse).collect::<Result<_, StoreError>>()?;
+        if writes.is_empty() {
+            return Ok(());
+        }
+        self.buckets.allow_items(bucket).await?;
+        let client = &self.client();
+        let _admitted = match self.quotas.applies_to(bucket).await? {
+            true => Some(
+                self.quotas
+                    .admit_items(bucket, self.growth(bucket, &writes).await?)
+                    .await?,
+            ),
+            false => None,
+        };
+        let writes = stream::iter(writes).map(|write| self.write(client, bucket, write));
+        writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
+        // Closed gates accept tombstones.
+        self.buckets.check_gate(bucket, client.gate()).await
+    }
+
+    async fn write(&self, client: &ItemClient<'_>, bucket: &BucketInfo, write: Write) -> Result<(), StoreError> {
+        let value = client.new_value(&write.key, &write.token, write.bytes);
+        for _ in 0..GATED_ATTEMPTS {
+            match client.write(&write.key, value.clone()).await {
+                Ok(()) => return Ok(()),
+                Err(ItemError::Cluster(ClusterError::Gated)) => {
+                    if let BehindGate::Gone = Box::pin(self.buckets.look_behind_gate(bucket)).await? {
+                        return Err(self.buckets.kept_out(bucket).await);
+                    }
+                }
+                Err(ItemError::Cluster(error)) => return Err(write_failed(error)),
+                Err(error) => return Err(self.explain(bucket, error).await),
+            }
+        }
+        Err(StoreError::OutcomeUnknown)
+    }
+
+    /// How much the inserts of a batch add to the bucket's usage. Deletes are not credited, because they could fail.
+    #[boxed]
+    async fn growth(&self, bucket: &BucketInfo, writes: &[Write]) -> Result<Held, StoreError> {
+        let client = &self.client();
+        let growth = async |write: &Write| {
+            let Some(bytes) = &write.bytes else {
+                return Ok(Held::default());
+            };
+            let siblings = match client.read(&write.key).await {
+                // The write is the only way to repair such an item.
+                Err(ItemError::Unreadable(..)) => return Ok(Held::default()),
+                read => read?,
+            };
+            let replaced =
+                (siblings.values().iter()).filter(|value| write.token.dots().binary_search(&value.dot).is_ok());
+            Ok(Held {
+                objects: 1 - siblings.counts().entries,
+                bytes: (bytes.len() as u64).saturating_sub(replaced.filter_map(|value| value.entry.length).sum()),
+            })
+        };
+        let reads: Vec<_> = writes.iter().map(growth).collect();
+        let all = stream::iter(reads)
+            .buffer_unordered(CONCURRENT_WRITES)
+            .try_collect::<Vec<Held>>();
+        let all = self.checked(bucket, client, all.await).await?;
+        Ok(all.into_iter().fold(Held::default(), Held::plus))
+    }
+
+    #[boxed]
+    async fn read(&self, bucket: &BucketInfo, key: &ItemKey) -> Result<Option<Item>, StoreError> {
+        if !self.buckets.may_have_items(bucket).await? {
+            return Ok(None);
+        }
+        let client = self.client();
+        let siblings = self
+            .checked(bucket, &client, client.read(&key_of(bucket, key)).await)
+            .await?;
+        Ok((!siblings.values().is_empty()).then(|| item_of(&siblings)))
+    }
+
+    #[boxed]
+    async fn read_range(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        limit: usize,
+    ) -> Result<RangePage<Item>, StoreError> {
+        let (client, mut page) = (self.client(), ItemPage::default());
+        if self.buckets.may_have_items(bucket).await? {
+            page = self
+                .checked(bucket, &client, client.read_page(&range, limit).await)
+                .await?;
+        }
+        Ok(page_of(page, |key| names_in(key).1, item_of))
+    }
+
+    #[boxed]
+    async fn read_index(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        limit: usize,
+    ) -> Result<RangePage<PartitionCounts>, StoreError> {
+        let (client, mut page) = (self.client(), ItemPage::default());
+        if self.buckets.may_have_items(bucket).await? {
+            page = self
+                .checked(bucket, &client, client.read_index(&range, limit).await)
+                .await?;
+        }
+        Ok(page_of(
+            page,
+            |key| names_in(key).0,
+            |counts: &Counts| PartitionCounts {
+                entries: counts.entries,
+                conflicts: counts.conflicts,
+                values: counts.values,
+                bytes: counts.bytes,
+            },
+        ))
+    }
+
+    #[boxed]
+    async fn poll(
+        &self,
+        bucket: &BucketInfo,
+        key: RowKey,
+        token: &str,
+        timeout: Duration,
+    ) -> Result<PolledItem, StoreError> {
+        let (client, token) = (self.client(), parse_token(token)?);
+        let polled = client.poll(&key, token, timeout).await;
+        Ok(match self.checked(bucket, &client, polled).await? {
+            None => PolledItem::Unchanged,
+            Some(siblings) if siblings.values().is_empty() => PolledItem::Purged,
+            Some(siblings) => PolledItem::Changed(item_of(&siblings)),
+        })
+    }
+
+    #[boxed]
+    async fn poll_range(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Option<RangeChanges>, StoreError> {
+        let invalid = |error| StoreError::InvalidRequest(format!("the seen marker is not valid: {error}"));
+        let (client, marker) = (self.client(), marker.map(Marker::decode).transpose().map_err(invalid)?);
+        let polled = client.poll_range(&range, marker, timeout).await;
+        let Some((items, marker)) = self.checked(bucket, &client, polled).await? else {
+            return Ok(None);
+        };
+        let marker = marker.encode();
+        if marker.len() > MARKER_CHARS_MAX {
+            let reason = "a replica is still copying this partition key; retry later";
+            return Err(StoreError::Unavailable(reason.to_owned()));
+        }
+        let items = items.iter().map(|(key, siblings)| (names_in(key).1, item_of(siblings)));
+        let items = items.collect();
+        Ok(Some(RangeChanges { items, marker }))
+    }
+
+    fn client(&self) -> ItemClient<'_> {
+        self.coordinator.note_operation();
+        ItemClient::new(&self.coordinator)
+    }
+
+    /// Converts the result of a read, which counts only if the bucket has not been deleted.
+    async fn checked<T>(
+        &self,
+        bucket: &BucketInfo,
+        client: &ItemClient<'_>,
+        result: Result<T, ItemError>,
+    ) -> Result<T, StoreError> {
+        match result {
+            Ok(found) => self.buckets.check_gate(bucket, client.gate()).await.map(|()| found),
+            Err(error) => Err(self.explain(bucket, error).await),
+        }
+    }
+
+    async fn explain(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
+        match error {
+            ItemError::Cluster(ClusterError::Gated) => self.buckets.kept_out(bucket).await,
+            ItemError::Cluster(error) => read_failed(error),
+            ItemError::ItemFull => StoreError::InvalidRequest(format!(
+                "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, and \
+                 write with the causality token to replace them",
+                ITEM_BYTES_MAX >> 20
+            )),
+            ItemError::TooManyChanges => StoreError::InvalidRequest(
+                "the changes of this range exceed 64 MiB; poll several smaller ranges instead".to_owned(),
+            ),
+            ItemError::Unreadable(key, token) => StoreError::Unavailable(format!(
+                "a value of the item with sort key {:?} is corrupt on every replica; overwrite or delete the item with the \
+                 causality token {}",
+                names_in(&key).1,
+                token.encode()
+            )),
+        }
+    }
+}
+
+fn key_of(bucket: &BucketInfo, key: &ItemKey) -> RowKey {
+    item_key(bucket_id(bucket), &key.partition, &key.sort)
+}
+
+fn range_of(bucket: &BucketInfo, partition: &str, range: &KeyRange) -> ItemRange {
+    ItemRange::new(partition_prefix(bucket_id(bucket), partition), range)
+}
+
+fn parse_token(text: &str) -> Result<Token, StoreError> {
+    Token::decode(text)
+        .map_err(|error| StoreError::InvalidRequest(format!("the causality token is not valid: {error}")))
+}
+
+fn item_of(siblings: &Siblings<Blob>) -> Item {
+    let values = siblings.distinct().into_iter();
+    Item {
+        token: siblings.token::<NodeRules>().encode(),
+        values: values.map(|value| value.map(Bytes::copy_from_slice)).collect(),
+    }
+}
+
+fn page_of<T, U>(page: ItemPage<T>, name: fn(&[u8]) -> String, convert: fn(&T) -> U) -> RangePage<U> {
+    RangePage {
+        entries: (page.entries.iter().map(|(key, entry)| (name(key), convert(entry)))).collect(),
+        next: page.next.as_deref().map(name),
+    }
+}
+
+impl ItemStore for ClusterStore {
+    async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
+        self.items.write_all(bucket, writes).await
+    }
+
+    async fn read_item(&self, bucket: &BucketInfo, key: &ItemKey) -> Result<Option<Item>, StoreError> {
+        self.items.read(bucket, key).await
+    }
+
+    async fn read_items(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<RangePage<Item>, StoreError> {
+        self.items
+            .read_range(bucket, range_of(bucket, partition, range), limit.max(1))
+            .await
+    }
+
+    async fn read_index(
+        &self,
+        bucket: &BucketInfo,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<RangePage<PartitionCounts>, StoreError> {
+        let range = ItemRange::new(bucket_id(bucket).0.to_vec(), range);
+        self.items.read_index(bucket, range, limit.max(1)).await
+    }
+
+    async fn poll_item(
+        &self,
+        bucket: &BucketInfo,
+        key: &ItemKey,
+        token: &str,
+        timeout: Duration,
+    ) -> Result<PolledItem, StoreError> {
+        self.items.poll(bucket, key_of(bucket, key), token, timeout).await
+    }
+
+    async fn poll_range(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Option<RangeChanges>, StoreError> {
+        self.items
+            .poll_range(bucket, range_of(bucket, partition, range), marker, timeout)
+            .await
+    }
+}
