@@ -13,8 +13,8 @@ use super::terminal::output::{bytes, counted, note, print, quoted};
 use crate::admin::Client;
 use crate::admin::layout::LayoutReport;
 use crate::config::{
-    self, Generated, Generation, HostsGeneration, InitialLayout, generate, generate_for_hosts, parse_listen,
-    write_cluster_secret,
+    ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts, generate_with_k2v,
+    parse_listen, write_cluster_secret,
 };
 use crate::env::{Env, boxed};
 use crate::folder::NodeName;
@@ -80,10 +80,14 @@ pub(super) struct Generate {
     /// disabled.
     #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
     admin: Option<SocketAddr>,
+    /// The K2V address of the first node. The other nodes use the following ports, and DIR/k2v-endpoints.txt lists the URLs.
+    /// By default K2V is disabled.
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
+    k2v: Option<SocketAddr>,
     /// The host names or addresses of the machines or containers, one for each node. Copy DIR/node-N, node-N.toml,
     /// cluster.secret and credentials.env to the Nth host. Each node listens on port 3900 for S3 and on port 3901
     /// for its peers.
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',', conflicts_with_all = ["nodes", "s3", "links", "admin"])]
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', conflicts_with_all = ["nodes", "s3", "links", "admin", "k2v"])]
     hosts: Vec<String>,
     /// Print the files and endpoints as JSON.
     #[arg(long)]
@@ -125,12 +129,12 @@ impl Check {
     #[boxed(?Send)]
     async fn run(self) -> CliResult {
         let file = &self.file;
-        let (env, config) = (Env::real(), config::Config::load(file)?);
+        let (env, ConfigFile { node: config, k2v }) = (Env::real(), ConfigFile::load(file)?);
         let mut fit = preflight::look(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {
             fit.warnings.extend(preflight::look_into_rows(&config)?);
-            Listeners::open(&config).await?;
+            Listeners::open_with_k2v(&config, &k2v).await?;
         }
         let (layout, name) = (&config.initial_layout, fit.name);
         let room = config.block_folder.iter().map(|folder| folder.capacity.0);
@@ -229,7 +233,7 @@ impl Generate {
             }
         };
         let generated = match self.hosts.is_empty() {
-            true => generate(
+            true => generate_with_k2v(
                 &env,
                 &Generation {
                     nodes: self.nodes,
@@ -238,6 +242,7 @@ impl Generate {
                     links: self.links,
                     admin: self.admin,
                 },
+                self.k2v,
             ),
             false => generate_for_hosts(
                 &env,

@@ -19,6 +19,8 @@ use crate::store::NewKey;
 const SECRET_FILE: &str = "cluster.secret";
 const CREDENTIALS_FILE: &str = "credentials.env";
 const ENDPOINTS_FILE: &str = "endpoints.txt";
+/// The K2V URL of each node, one per line.
+pub(crate) const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
 const REPLICATION_FACTOR: u16 = 3;
 const REGION: &str = "us-east-1";
 
@@ -105,6 +107,7 @@ struct PlannedNode {
     s3: SocketAddr,
     links: SocketAddr,
     admin: Option<SocketAddr>,
+    k2v: Option<SocketAddr>,
     zone: String,
     /// Where the others dial it.
     address: String,
@@ -112,19 +115,29 @@ struct PlannedNode {
 
 /// Writes everything that the nodes need, and makes their data folders.
 pub fn generate(env: &Env, wanted: &Generation) -> Result<Generated, GenerateError> {
+    generate_with_k2v(env, wanted, None)
+}
+
+/// Like [`generate`], with the K2V address of the first node. The other nodes use the following ports.
+pub(crate) fn generate_with_k2v(
+    env: &Env,
+    wanted: &Generation,
+    k2v: Option<SocketAddr>,
+) -> Result<Generated, GenerateError> {
     let s3 = neighbours(wanted.s3, wanted.nodes)?;
     let links = match wanted.links {
         Some(first) => neighbours(first, wanted.nodes)?,
         None => neighbours(wanted.s3, wanted.nodes.saturating_mul(2))?.split_off(s3.len()),
     };
     let endpoints = s3.iter().map(|address| format!("http://{address}")).collect();
-    let admin = wanted.admin.map(|first| neighbours(first, wanted.nodes)).transpose()?;
-    let admin = admin.into_iter().flatten().map(Some).chain(std::iter::repeat(None));
-    let places = (1..).zip(s3.into_iter().zip(links).zip(admin));
-    let places = places.map(|(number, ((s3, links), admin))| PlannedNode {
+    let optional = |first: Option<SocketAddr>| first.map_or(Ok(Vec::new()), |first| neighbours(first, wanted.nodes));
+    let (mut admin, mut k2v) = (optional(wanted.admin)?.into_iter(), optional(k2v)?.into_iter());
+    let places = (1..).zip(s3.into_iter().zip(links));
+    let places = places.map(|(number, (s3, links))| PlannedNode {
         s3,
         links,
-        admin,
+        admin: admin.next(),
+        k2v: k2v.next(),
         zone: format!("zone-{number}"),
         address: links.to_string(),
     });
@@ -148,6 +161,7 @@ pub fn generate_for_hosts(env: &Env, wanted: &HostsGeneration) -> Result<Generat
         s3: *s3,
         links: *links,
         admin: None,
+        k2v: None,
         zone: host.clone(),
         address: at(host, links.port()),
     });
@@ -170,6 +184,11 @@ fn write(
     let first = endpoints.first().map_or("", String::as_str);
     credentials::write(&credentials, &random_key(env), first, REGION)?;
     secret_file::write_public(&folder.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
+    let k2v = places.iter().filter_map(|place| place.k2v);
+    let k2v: Vec<String> = k2v.map(|address| format!("http://{address}\n")).collect();
+    if !k2v.is_empty() {
+        secret_file::write_public(&folder.join(K2V_ENDPOINTS_FILE), &k2v.concat())?;
+    }
     let mut nodes = Vec::new();
     for (number, place) in (1..).zip(places) {
         let name = format!("node-{number}");
@@ -234,8 +253,10 @@ fn config_text(node: &Planned, all: &[Planned]) -> String {
         )
     };
     let entries: String = all.iter().map(entry).collect();
-    let admin = node.place.admin;
-    let admin = admin.map(|admin| format!("\n[admin]\nlisten = \"{admin}\"\n"));
+    let section = |name: &str, address: Option<SocketAddr>| {
+        let text = address.map(|address| format!("\n[{name}]\nlisten = \"{address}\"\n"));
+        text.unwrap_or_default()
+    };
     format!(
         "# Written by `trellis config generate`; deploy/trellis.example.toml explains every key.
 data_dir = \"{name}\"
@@ -248,7 +269,7 @@ region = \"{REGION}\"
 
 [links]
 listen = \"{links}\"
-{admin}
+{admin}{k2v}
 # The same on all nodes.
 [initial_layout]
 replication_factor = {replication_factor}
@@ -256,7 +277,8 @@ replication_factor = {replication_factor}
         name = node.name,
         s3 = node.place.s3,
         links = node.place.links,
-        admin = admin.unwrap_or_default(),
+        admin = section("admin", node.place.admin),
+        k2v = section("k2v", node.place.k2v),
     )
 }
 
@@ -266,7 +288,7 @@ mod tests {
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::config::{AdminListen, Config};
+    use crate::config::{AdminListen, Config, ConfigFile};
     use crate::link::PeerId;
 
     fn planned() -> impl Strategy<Value = Planned> {
@@ -279,6 +301,7 @@ mod tests {
                 s3: SocketAddr::new(ip, s3),
                 links: SocketAddr::new(ip, links),
                 admin: (admin % 2 == 0).then(|| SocketAddr::new(ip, admin)),
+                k2v: (admin % 3 == 0).then(|| SocketAddr::new(ip, admin)),
                 zone: format!("zone-{s3}"),
                 address: SocketAddr::new(ip, links).to_string(),
             },
@@ -289,7 +312,9 @@ mod tests {
         #[test]
         fn whatever_nodes_there_are_their_configurations_say_so(all in vec(planned(), 1..12)) {
             for node in &all {
-                let config = Config::parse(&config_text(node, &all), Path::new("/cluster/node.toml")).unwrap();
+                let file = ConfigFile::parse(&config_text(node, &all), Path::new("/cluster/node.toml")).unwrap();
+                prop_assert_eq!(file.k2v.listen, node.place.k2v);
+                let config = file.node;
                 prop_assert_eq!(&config.data_folder, Path::new(&node.name));
                 prop_assert_eq!((config.s3.listen, config.links.listen), (node.place.s3, node.place.links));
                 prop_assert_eq!(config.admin.listen, node.place.admin.map(AdminListen::At));

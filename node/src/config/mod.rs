@@ -8,6 +8,7 @@ mod admin;
 pub mod credentials;
 mod encryption;
 mod error;
+mod file;
 mod generate;
 mod initial_layout;
 pub(crate) mod kept_layout;
@@ -31,7 +32,6 @@ use trellis_s3api::proxy::{Proxies, ProxyHeader};
 use crate::access_log::AccessLog;
 use crate::cluster::Limits;
 use crate::env::logging::{self, LogFormat};
-use crate::env::text;
 use crate::events::WebhookConfig;
 use crate::link::{ClusterSecret, Timing};
 use crate::storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
@@ -42,10 +42,11 @@ pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
 pub use encryption::{DefaultEncryption, EncryptionConfig};
 pub use error::ConfigError;
 pub(crate) use error::{BadValue, bad};
-pub(crate) use generate::random_key;
+pub use file::{ConfigFile, K2vConfig};
 pub use generate::{
     GenerateError, Generated, Generation, HostsGeneration, generate, generate_for_hosts, write_cluster_secret,
 };
+pub(crate) use generate::{K2V_ENDPOINTS_FILE, generate_with_k2v, random_key};
 pub use initial_layout::{InitialLayout, LayoutNode};
 pub use listen::{NotAnAddress, parse_listen};
 pub use redundancy::{NotARedundancy, Redundancy};
@@ -196,39 +197,30 @@ pub struct LogConfig {
 impl Config {
     /// Reads and checks a configuration. Relative paths in it start at its folder.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
-        let text = text::decode(&bytes).map_err(|problem| ConfigError::Toml {
-            path: path.to_owned(),
-            problem,
-        })?;
-        let mut config = Self::parse(&text, path)?;
-        let folder = path.parent().unwrap_or(Path::new(""));
-        config.data_folder = folder.join(&config.data_folder);
-        config.cluster_secret_file = config.cluster_secret_file.map(|file| folder.join(file));
-        config.first_access_key_file = config.first_access_key_file.map(|file| folder.join(file));
-        config.trace = config.trace.map(|trace| folder.join(trace));
-        for certificate in &mut config.certificate {
-            certificate.start_at(folder);
-        }
-        config.webhook.iter_mut().for_each(|webhook| webhook.start_at(folder));
-        for block_folder in &mut config.block_folder {
-            block_folder.path = folder.join(&block_folder.path);
-        }
-        Ok(config)
+        ConfigFile::load(path).map(|file| file.node)
     }
 
     pub(crate) fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let path = || path.to_owned();
-        let mut config: Config = toml::from_str(text).map_err(|error| ConfigError::Toml {
-            path: path(),
-            problem: renamed::without_former_names(&text::toml_problem(text, &error)),
-        })?;
-        let checked = web::normalize_domains(&mut config).and_then(|()| config.check());
-        checked.map_err(|value| value.into_error(&path()))?;
-        Ok(config)
+        ConfigFile::parse(text, path).map(|file| file.node)
+    }
+
+    fn resolve_paths(&mut self, folder: &Path) {
+        self.data_folder = folder.join(&self.data_folder);
+        let optional = [
+            &mut self.cluster_secret_file,
+            &mut self.first_access_key_file,
+            &mut self.trace,
+        ];
+        for path in optional.into_iter().flatten() {
+            *path = folder.join(&*path);
+        }
+        for certificate in &mut self.certificate {
+            certificate.start_at(folder);
+        }
+        self.webhook.iter_mut().for_each(|webhook| webhook.start_at(folder));
+        for block_folder in &mut self.block_folder {
+            block_folder.path = folder.join(&block_folder.path);
+        }
     }
 
     fn check(&self) -> Result<(), BadValue> {

@@ -109,6 +109,17 @@ fn a_misspelt_key_is_named_with_its_line() {
 }
 
 #[test]
+fn misspelt_k2v_key_is_named_with_its_line() {
+    let typo = EXAMPLE.replace("\n[k2v]\n", "\n[k2v]\nlsiten = \"127.0.0.1:3905\"\n");
+    let line = typo.lines().position(|line| line.starts_with("lsiten")).unwrap() + 1;
+    let error = parse(&typo).unwrap_err();
+    assert!(
+        error.contains(&format!("line {line}")) && error.contains("unknown field `lsiten`"),
+        "{error}"
+    );
+}
+
+#[test]
 fn former_key_names_are_accepted_but_not_suggested() {
     let text = format!("{EXAMPLE}\n[[block_dir]]\npath = \"/mnt/a\"\ncapacity = \"1GB\"\n");
     for (current, former) in renamed::RENAMED {

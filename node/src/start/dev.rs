@@ -18,7 +18,7 @@ use trellis_spec::layout::{Layout, Member, initial};
 
 use super::certificate::certificate;
 use super::operator::make_operator;
-use crate::config::{ADMIN_PORT, AdminListen, credentials};
+use crate::config::{ADMIN_PORT, AdminListen, K2V_ENDPOINTS_FILE, credentials};
 use crate::env::Env;
 use crate::env::secret_file::{self, SecretFileError};
 use crate::folder::{FolderError, NodeFolder, check_no_node};
@@ -41,6 +41,8 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where clients find S3 unless somebody says otherwise.
 const S3_PORT: u16 = 3900;
+/// The default K2V port of the first node, above the S3 ports of [`NODES_MAX`] nodes.
+const K2V_PORT: u16 = 3940;
 
 const NODES_FILE: &str = "nodes";
 const SECRET_FILE: &str = "cluster.secret";
@@ -122,6 +124,8 @@ pub struct DevCluster {
     nodes: Vec<Node>,
     /// One S3 URL per node.
     pub endpoints: Vec<String>,
+    /// One K2V URL per node.
+    pub k2v_endpoints: Vec<String>,
     /// The URL of websites, in which a bucket takes the place of `BUCKET`.
     pub websites: Option<String>,
     /// The URL of the console and the admin API.
@@ -133,6 +137,16 @@ pub struct DevCluster {
 impl DevCluster {
     /// Starts all nodes; makes keys, secrets and an access key at the first start.
     pub async fn start(env: &Env, options: &DevOptions, settings: &Settings) -> Result<Self, DevError> {
+        Self::start_with_k2v(env, options, None, settings).await
+    }
+
+    /// Like [`DevCluster::start`], with the K2V address of the first node instead of the default.
+    pub async fn start_with_k2v(
+        env: &Env,
+        options: &DevOptions,
+        k2v: Option<SocketAddr>,
+        settings: &Settings,
+    ) -> Result<Self, DevError> {
         let folders = open_folders(env, options)?;
         let cluster_secret = cluster_secret(env, &options.data)?;
         let layout = layout(&folders)?;
@@ -151,6 +165,8 @@ impl DevCluster {
             .map(|listener| format!("{scheme}://BUCKET.{domain}:{}", bound(listener).port()));
         let (links, listeners) = listen_all(options.s3, folders.len()).await?;
         let admin = listen_for_admin(options).await?;
+        let k2v = listen_for_k2v(options.s3, k2v, folders.len()).await?;
+        let k2v_endpoints = k2v.iter().map(|listener| url(scheme, listener)).collect();
         let mut admin = admin.map(|listener| AdminPort::new(listener, certificates.clone()));
         let console = admin.as_ref().map(|admin| admin.url.clone());
         // Only now: a start that was refused or cut short can be followed by one with another number.
@@ -162,7 +178,7 @@ impl DevCluster {
         let addresses: Vec<Hint> = folders.iter().zip(&links).map(hint).collect();
         let endpoints = listeners.iter().map(|listener| url(scheme, listener)).collect();
         let mut nodes = Vec::new();
-        for ((folder, link), s3) in folders.into_iter().zip(links).zip(listeners) {
+        for (((folder, link), s3), k2v) in folders.into_iter().zip(links).zip(listeners).zip(k2v) {
             let setup = Setup {
                 folder,
                 layout: layout.clone(),
@@ -182,11 +198,13 @@ impl DevCluster {
                 metrics: None,
                 settings: settings.clone(),
             };
-            nodes.push(Node::start(env, setup)?);
+            let k2v = Port::new(k2v, certificates.clone());
+            nodes.push(Node::start_with_k2v(env, setup, Some(k2v))?);
         }
         let cluster = DevCluster {
             nodes,
             endpoints,
+            k2v_endpoints,
             websites: pages,
             console,
             credentials: options.data.join(CREDENTIALS_FILE),
@@ -234,8 +252,13 @@ impl DevCluster {
         }
         let key = self.access_key(env).await?;
         credentials::write_trusting(&self.credentials, &key, &self.endpoints[0], region, authority)?;
-        let endpoints = format!("{}\n", self.endpoints.join("\n"));
-        secret_file::write_public(&options.data.join(ENDPOINTS_FILE), &endpoints)?;
+        // Scripts wait for the S3 endpoints, so they are written last.
+        for (file, urls) in [
+            (K2V_ENDPOINTS_FILE, &self.k2v_endpoints),
+            (ENDPOINTS_FILE, &self.endpoints),
+        ] {
+            secret_file::write_public(&options.data.join(file), &format!("{}\n", urls.join("\n")))?;
+        }
         self.nodes.iter().for_each(Node::serving);
         Ok(())
     }
@@ -330,6 +353,30 @@ async fn listen_for_admin(options: &DevOptions) -> Result<Option<TcpListener>, S
         return Ok(Some(usual));
     }
     listen(SocketAddr::new(ADMIN_PORT.ip(), 0), PURPOSE).await.map(Some)
+}
+
+/// Opens a K2V port for each node. Without an explicit address, the default ports are used only with the default S3 port, and
+/// only if they are free.
+async fn listen_for_k2v(
+    s3: SocketAddr,
+    first: Option<SocketAddr>,
+    nodes: usize,
+) -> Result<Vec<TcpListener>, StartError> {
+    let listen_from = async |first: SocketAddr| -> Result<Vec<TcpListener>, StartError> {
+        let (mut listeners, mut address) = (Vec::new(), first);
+        for _ in 0..nodes {
+            listeners.push(listen(address, "K2V").await?);
+            address.set_port(address.port().saturating_add(u16::from(first.port() != 0)));
+        }
+        Ok(listeners)
+    };
+    if first.is_none()
+        && s3.port() == S3_PORT
+        && let Ok(default) = listen_from(SocketAddr::new(s3.ip(), K2V_PORT)).await
+    {
+        return Ok(default);
+    }
+    listen_from(first.unwrap_or(SocketAddr::new(s3.ip(), 0))).await
 }
 
 /// For each node a port for links, whichever is free, and one for S3, next to each other.

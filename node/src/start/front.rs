@@ -1,4 +1,4 @@
-//! Where clients dial a node: the front door for S3, websites, and the admin port.
+//! Where clients dial a node: the front door for S3, K2V, websites, and the admin port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -122,12 +122,13 @@ impl Door {
 pub(crate) fn open(
     store: ClusterStore,
     config: FrontDoorConfig,
-    pages: AdminPages,
+    observer: &Observer,
     ports: Ports,
+    k2v: Option<Port>,
     stop: CancellationToken,
 ) -> Door {
     let clock = config.clock.clone();
-    let portal = Portal::new(store.clone(), config.clone(), pages);
+    let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(observer.clone()));
     let door = FrontDoor::new(store, config);
     let websites = door.websites(ports.domain);
     let until = stop.clone();
@@ -141,8 +142,9 @@ pub(crate) fn open(
         let admin = ports.admin.into_iter().map(|admin| admin.port).collect();
         tokio::join!(
             door.serve_ports(vec![ports.s3], until.cancelled()),
+            door.serve_k2v(k2v.into_iter().collect(), until.cancelled()),
             websites.serve(pages, until.cancelled()),
-            portal.serve(admin, until.cancelled()),
+            portal.serve_with_k2v(admin, until.cancelled()),
             watching
         );
     });

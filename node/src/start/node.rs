@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use trellis_s3api::port::Port;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::{Knowledge, Layout, LayoutVersion};
 use trellis_spec::peer::Peer;
@@ -15,7 +16,7 @@ use trellis_spec::quorum::NodeId;
 
 pub use crate::admin::metrics::MetricsPort;
 use crate::admin::metrics::{self, Metrics};
-use crate::admin::{self, AdminPages, AdminServer, Disks, MeasuredFolders, Observer, Seen, SocketError};
+use crate::admin::{self, AdminServer, Disks, MeasuredFolders, Observer, Seen, SocketError};
 use crate::advice::advice;
 use crate::cluster::{
     self, Collector, Coordinator, Known, Layouts, LayoutsError, Life, Limits, Movers, PeerLogs, Repairer, Replica,
@@ -133,6 +134,11 @@ pub struct Node {
 impl Node {
     /// Starts a node: opens its storage, then listens. It is unwell until [`Node::serving`].
     pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
+        Self::start_with_k2v(env, setup, None)
+    }
+
+    /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
+    pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
         let Setup {
             folder,
             layout,
@@ -279,7 +285,7 @@ impl Node {
         }
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
         let front = front::configure(settings.front, env, &observer, counted);
-        let door = front::open(store, front, AdminPages::new(observer.clone()), s3, stop.child_token());
+        let door = front::open(store, front, &observer, s3, k2v, stop.child_token());
         Ok(Node {
             observer,
             mesh,

@@ -11,7 +11,7 @@ use super::first_layout::Beginning;
 use super::operator::make_operator;
 use super::preflight;
 use crate::admin::metrics::MetricsPort;
-use crate::config::{ADMIN_PORT, AdminListen, Config, ConfigError, kept_layout};
+use crate::config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
 use crate::env::{Boxed, Env};
 use crate::folder::NodeFolder;
 use crate::front::{AdminPort, Ports};
@@ -40,6 +40,7 @@ pub enum ServerError {
 pub struct Listeners {
     s3: TcpListener,
     websites: Option<TcpListener>,
+    k2v: Option<TcpListener>,
     link: TcpListener,
     metrics: Option<TcpListener>,
     admin: Option<TcpListener>,
@@ -48,10 +49,19 @@ pub struct Listeners {
 impl Listeners {
     /// Listens on every address that `config` names.
     pub async fn open(config: &Config) -> Result<Self, StartError> {
+        Self::open_with_k2v(config, &K2vConfig::default()).await
+    }
+
+    /// Also listens on the K2V address, if there is one.
+    pub async fn open_with_k2v(config: &Config, k2v: &K2vConfig) -> Result<Self, StartError> {
         Ok(Listeners {
             s3: listen(config.s3.listen, "S3").await?,
             websites: match config.website.listen {
                 Some(address) => Some(listen(address, "websites").await?),
+                None => None,
+            },
+            k2v: match k2v.listen {
+                Some(address) => Some(listen(address, "K2V").await?),
                 None => None,
             },
             link: listen(config.links.listen, "peer connections").await?,
@@ -89,16 +99,22 @@ async fn listen_for_admin(config: &Config) -> Result<Option<TcpListener>, StartE
 /// Starts the node that `config`, read from `path`, describes. Clients are let in, in the words of `/health`, once the
 /// first access key is there, if there is to be one.
 pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, ServerError> {
+    start_with_k2v(env, config, &K2vConfig::default(), path).await
+}
+
+/// Like [`start`], and also serves the K2V API if it is configured.
+pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &Path) -> Result<Node, ServerError> {
     let fit = preflight::look(env.clock.wall_us(), config, path)?;
     fit.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let folder = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
     let Listeners {
         s3,
         websites,
+        k2v: k2v_listener,
         link,
         metrics,
         admin,
-    } = Listeners::open(config).await?;
+    } = Listeners::open_with_k2v(config, k2v).await?;
     if fit.beginning == Beginning::Corrected {
         let corrected = folder.correct_first_layout(&fit.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
@@ -106,6 +122,7 @@ pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
     }
     let admin = admin.map(|listener| AdminPort::new(listener, fit.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
+    let k2v_port = k2v_listener.map(|listener| Port::new(listener, fit.certificates.clone()));
     let setup = Setup {
         folder,
         layout: fit.layout,
@@ -126,12 +143,15 @@ pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
         },
         settings: config.settings(),
     };
-    let node = Node::start(env, setup)?;
+    let node = Node::start_with_k2v(env, setup, k2v_port)?;
     if let Err(error) = kept_layout::keep(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }
     if let Some(address) = config.website.listen {
         tracing::info!(%address, "serving websites");
+    }
+    if let Some(address) = k2v.listen {
+        tracing::info!(%address, "serving K2V");
     }
     if let Some(url) = console {
         tracing::info!(%url, "serving the console and the admin API");

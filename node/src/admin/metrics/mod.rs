@@ -107,7 +107,7 @@ impl Metrics {
     /// Everything, as Prometheus reads it.
     fn text(&self, seen: &Seen) -> String {
         let mut registry = Registry::with_prefix("trellis");
-        let requests = "Completed S3 requests";
+        let requests = "Completed S3 and K2V requests";
         registry.register("s3_requests", requests, self.requests.clone());
         let durations = "Time from the request headers to the response headers";
         registry.register_with_unit("s3_request_duration", durations, Unit::Seconds, self.durations.clone());

@@ -18,7 +18,7 @@ use super::running::{LogOptions, Signals};
 use super::terminal::asking::{CONFIG_OF_ROOT, default_data};
 use super::terminal::output::{quoted, say, say_error};
 use crate::admin::{Client, HealthState, Status};
-use crate::config::{Config, parse_listen};
+use crate::config::{ConfigFile, parse_listen};
 use crate::env::Env;
 use crate::folder::disk_size;
 use crate::joining::{Installation, Newcomer, node_of, own_address};
@@ -143,13 +143,14 @@ impl Machine {
                 done
             });
         }
-        let config = Config::load(&place.config)?;
+        let ConfigFile { node: config, k2v } = ConfigFile::load(&place.config)?;
         // What the commands say shall not drown.
         self.log.start("warn", config.log.format)?;
         runtime.block_on(async {
             let mut signals = Signals::listen()?;
             let env = Env::real();
-            let Some(started) = signals.or_start(server::start(&env, &config, &place.config)).await else {
+            let start = server::start_with_k2v(&env, &config, &k2v, &place.config);
+            let Some(started) = signals.or_start(start).await else {
                 return Ok(());
             };
             let node = started?;

@@ -22,8 +22,8 @@ const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Run a complete cluster in this process, for evaluation and testing.
 ///
-/// The first start creates an access key. DIR/credentials.env and DIR/endpoints.txt contain the connection details. All
-/// acknowledged writes survive a restart, even after a crash.
+/// The first start creates an access key. DIR/credentials.env, DIR/endpoints.txt and DIR/k2v-endpoints.txt contain the
+/// connection details. All acknowledged writes survive a restart, even after a crash.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -45,6 +45,10 @@ pub(crate) struct Dev {
     /// The S3 address of the first node. The other nodes use the following ports.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:3900", value_parser = parse_listen)]
     s3: SocketAddr,
+    /// The K2V address of the first node. The other nodes use the following ports. The default is port 3940 on the S3
+    /// address, or any free ports if S3 is not on its default port.
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
+    k2v: Option<SocketAddr>,
     /// Also serve buckets as websites, at http://BUCKET.localhost:3980 unless ADDR specifies another port.
     #[arg(long, value_name = "ADDR", num_args = 0..=1, default_missing_value = "127.0.0.1:3980", value_parser = parse_listen)]
     website: Option<SocketAddr>,
@@ -93,15 +97,16 @@ impl Dev {
             max_bytes: TRACE_MAX_BYTES,
             percent: self.trace_percent,
         });
-        runtime()?.block_on(serve(options, settings))
+        runtime()?.block_on(serve(options, self.k2v, settings))
     }
 }
 
 #[boxed(?Send)]
-async fn serve(options: DevOptions, settings: Settings) -> CliResult {
+async fn serve(options: DevOptions, k2v: Option<SocketAddr>, settings: Settings) -> CliResult {
     let mut signals = Signals::listen()?;
     let env = Env::real();
-    let Some(started) = signals.or_start(DevCluster::start(&env, &options, &settings)).await else {
+    let start = DevCluster::start_with_k2v(&env, &options, k2v, &settings);
+    let Some(started) = signals.or_start(start).await else {
         return Ok(());
     };
     let cluster = started?;
@@ -120,7 +125,8 @@ fn introduction(cluster: &DevCluster, options: &DevOptions, region: &str) -> Str
     format!(
         "Trellis is ready: {nodes}, data in {data}
 
-  S3           {endpoints}  (region {region}){websites}{console}
+  S3           {endpoints}  (region {region})
+  K2V          {k2v}{websites}{console}
   credentials  {credentials}
 
 Try it with the AWS CLI:
@@ -134,6 +140,7 @@ Press Ctrl-C to stop. All data is kept for the next start.",
         websites = websites.unwrap_or_default(),
         console = console.unwrap_or_default(),
         data = quoted(&options.data),
+        k2v = cluster.k2v_endpoints.join(" "),
         endpoints = cluster.endpoints.join(" "),
     )
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::CONFIG_VARIABLE;
-use crate::config::Config;
+use crate::config::ConfigFile;
 use crate::env::{Env, boxed};
 use crate::start::server;
 
@@ -31,16 +31,17 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn run(self) -> CliResult {
-        let config = Config::load(&self.config)?;
-        self.log.start(&config.log.filter, config.log.format)?;
+        let config = ConfigFile::load(&self.config)?;
+        self.log.start(&config.node.log.filter, config.node.log.format)?;
         runtime()?.block_on(self.serve(config))
     }
 
     #[boxed(?Send)]
-    async fn serve(self, config: Config) -> CliResult {
+    async fn serve(self, config: ConfigFile) -> CliResult {
         let mut signals = Signals::listen()?;
         let env = Env::real();
-        let Some(started) = signals.or_start(server::start(&env, &config, &self.config)).await else {
+        let start = server::start_with_k2v(&env, &config.node, &config.k2v, &self.config);
+        let Some(started) = signals.or_start(start).await else {
             return Ok(());
         };
         let node = started?;

@@ -1,4 +1,4 @@
-//! A minimal HTTP client with Signature Version 4, for S3 and the admin API.
+//! A minimal HTTP client with Signature Version 4, for S3, K2V and the admin API.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,6 +20,7 @@ pub(crate) enum Caller {
 
 pub(crate) struct Endpoint {
     host: String,
+    service: &'static str,
     /// The time that all requests are signed with. Signatures are valid for 15 minutes.
     date: String,
 }
@@ -51,7 +52,15 @@ impl Endpoint {
         let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
         Endpoint {
             host: url.strip_prefix("http://").unwrap().to_owned(),
+            service: "s3",
             date: String::from_utf8(date.stdout).unwrap().trim().to_owned(),
+        }
+    }
+
+    pub(super) fn k2v(url: &str) -> Endpoint {
+        Endpoint {
+            service: "k2v",
+            ..Endpoint::new(url)
         }
     }
 
@@ -141,7 +150,7 @@ impl Endpoint {
     }
 
     fn scope(&self) -> String {
-        format!("{}/us-east-1/s3/aws4_request", &self.date[..8])
+        format!("{}/us-east-1/{}/aws4_request", &self.date[..8], self.service)
     }
 
     fn sign(&self, secret: &str, text: &str) -> String {

@@ -2,6 +2,7 @@
 
 mod child_keys;
 pub(crate) mod client;
+mod k2v;
 mod matrix;
 mod private_buckets;
 mod versioning;

@@ -1,0 +1,73 @@
+//! The K2V port of development clusters and of configured nodes.
+
+use std::fs;
+use std::path::Path;
+
+use super::Node;
+use super::client::{Caller, Endpoint};
+use crate::support::{self, Running, free_ports, get, ok, text};
+
+const WRITE: &str = "PUT /photos/p?sort_key=s";
+const READ: &str = "GET /photos/p?sort_key=s";
+
+fn endpoints(directory: &Path) -> Vec<String> {
+    let urls = fs::read_to_string(directory.join("k2v-endpoints.txt")).unwrap();
+    urls.lines().map(str::to_owned).collect()
+}
+
+/// Creates a key that owns the bucket `photos`.
+fn create_owner(data: &str) -> Caller {
+    let key = support::json(&["key", "create", "owner", "--json", "--data", data]);
+    ok(&["bucket", "create", "photos", "--owner", "owner", "--data", data]);
+    Caller::of_key(&key)
+}
+
+#[test]
+fn every_development_node_serves_the_same_items() {
+    let home = tempfile::tempdir().unwrap();
+    let mut running = Running::dev(home.path(), &["--nodes", "2"]);
+    let (urls, owner) = (endpoints(home.path()), create_owner(text(home.path())));
+    assert_eq!(urls.len(), 2);
+    let log = home.path().join("dev.log");
+    running.wait_until("it has printed the K2V endpoints", || {
+        fs::read_to_string(&log).unwrap().contains(&urls.join(" "))
+    });
+    assert_eq!(Endpoint::k2v(&urls[0]).send(&owner, WRITE, "a").status, 204);
+    assert_eq!(Endpoint::k2v(&urls[1]).send(&owner, READ, "").body, r#"["YQ=="]"#);
+}
+
+#[test]
+fn generated_node_serves_k2v_and_counts_its_requests() {
+    let (home, first) = (tempfile::tempdir().unwrap(), free_ports(4));
+    let [s3, k2v, metrics] = [0, 2, 3].map(|offset| format!("127.0.0.1:{}", first + offset));
+    let folder = text(home.path());
+    ok(&[
+        "config", "generate", "--nodes", "1", "--folder", folder, "--s3", &s3, "--k2v", &k2v,
+    ]);
+    let url = format!("http://{k2v}");
+    assert_eq!(endpoints(home.path()), [url.as_str()]);
+    let config = home.path().join("node-1.toml");
+    let sections = format!("\n[metrics]\nlisten = \"{metrics}\"\n[admin]\nlisten = \"off\"\n");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &sections).unwrap();
+    let mut running = Running::start(&["server", "--config", text(&config)], &home.path().join("log"));
+    running.wait_until_healthy(&url);
+    let owner = create_owner(text(&home.path().join("node-1")));
+    assert_eq!(Endpoint::k2v(&url).send(&owner, WRITE, "a").status, 204);
+    let (_, counted) = get(&format!("http://{metrics}"), "/metrics").unwrap();
+    let line = r#"trellis_s3_requests_total{operation="InsertItem",code="204"} 1"#;
+    assert!(counted.contains(line), "{counted}");
+}
+
+#[test]
+fn child_key_has_k2v_access_only_while_its_parent_owns_the_bucket() {
+    let node = Node::start();
+    let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
+    let (child, stranger) = (node.bucket_key(&node.owner, "app"), node.key("stranger"));
+    let statuses = [&child, &stranger, &Caller::Anonymous].map(|caller| k2v.send(caller, WRITE, "a").status);
+    assert_eq!(statuses, [204, 403, 403]);
+    node.run("bucket allow photos --key stranger --owner");
+    assert_eq!(
+        [&child, &stranger].map(|caller| k2v.send(caller, READ, "").status),
+        [403, 200]
+    );
+}
