@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod fuzz;
 pub mod history;
 pub mod interruption;
+mod k2v;
 pub mod s3client;
 pub mod simulation;
 mod stored;

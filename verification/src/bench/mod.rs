@@ -4,6 +4,8 @@
 mod cell;
 mod compare;
 mod disk;
+mod item_load;
+mod items;
 mod join;
 mod load;
 mod peers;
@@ -13,6 +15,7 @@ mod times;
 
 pub use cell::{Cell, Measured, Operation};
 pub use compare::Compare;
+pub use items::CompareItems;
 pub use join::{Join, JoinError};
 pub use peers::{Peer, PeerError, Store};
 pub use restart::Restart;

@@ -1,6 +1,7 @@
 //! Other stores, started on this machine with their defaults, to be measured beside `trellis`.
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::process::Command;
 
 use super::system::{System, SystemError};
 use crate::clock::Clock;
-use crate::cluster::{ClusterError, Member, free_ports};
+use crate::cluster::{ClusterError, Flow, Links, Member, Wiring, free_ports};
 use crate::s3client::{Credentials, Endpoint, Request};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,6 +37,8 @@ pub struct Peer {
     /// How it is asked.
     pub system: System,
     members: Vec<Member>,
+    /// The proxies between its nodes, if it has any.
+    links: Option<Links>,
 }
 
 /// Why a store does not run.
@@ -102,7 +105,7 @@ impl Store {
     pub async fn start(self, program: &Path, folder: &Path, nodes: u16) -> Result<Peer, PeerError> {
         std::fs::create_dir_all(folder)?;
         let peer = match self {
-            Store::Garage => Garage { program, folder, nodes }.start().await?,
+            Store::Garage => Garage::new(program, folder, nodes)?.start(Wiring::Direct).await?,
             Store::Minio => minio(program, folder)?,
             Store::SeaweedFs => seaweedfs(program, folder)?,
         };
@@ -129,6 +132,14 @@ impl Peer {
         Peer {
             system: System::peer(store.name(), endpoints, credentials, processes),
             members,
+            links: None,
+        }
+    }
+
+    /// Changes how bytes get from one node to another, if there are proxies between them.
+    pub(super) fn set_flow(&self, from: usize, to: usize, flow: Flow) {
+        if let Some(links) = &self.links {
+            links.set(from, to, flow);
         }
     }
 
@@ -233,30 +244,66 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
 struct Garage<'a> {
     program: &'a Path,
     folder: &'a Path,
-    nodes: u16,
+    /// The S3 port of each node. Its ports for RPC, administration and K2V follow.
+    ports: Vec<u16>,
+    /// Whether it serves K2V and syncs every write.
+    has_k2v: bool,
 }
 
-impl Garage<'_> {
-    async fn start(&self) -> Result<Peer, PeerError> {
-        let first = free_ports(self.nodes * PORTS)?;
-        let ports: Vec<u16> = (0..self.nodes).map(|node| first + node * PORTS).collect();
+/// Starts Garage with its K2V API, and with every write synced. Returns the K2V endpoints too.
+pub(super) async fn start_garage_for_k2v(
+    program: &Path,
+    folder: &Path,
+    nodes: u16,
+    wiring: Wiring,
+) -> Result<(Peer, Vec<Endpoint>), PeerError> {
+    std::fs::create_dir_all(folder)?;
+    let mut garage = Garage::new(program, folder, nodes)?;
+    garage.has_k2v = true;
+    let peer = Store::Garage.until_ready(garage.start(wiring).await?).await?;
+    Ok((peer, garage.ports.iter().map(|port| endpoint(port + 3)).collect()))
+}
+
+impl<'a> Garage<'a> {
+    fn new(program: &'a Path, folder: &'a Path, nodes: u16) -> Result<Self, PeerError> {
+        let first = free_ports(nodes * PORTS)?;
+        Ok(Garage {
+            program,
+            folder,
+            ports: (0..nodes).map(|node| first + node * PORTS).collect(),
+            has_k2v: false,
+        })
+    }
+
+    async fn start(&self, wiring: Wiring) -> Result<Peer, PeerError> {
+        let rpc = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port + 1));
+        let direct: Vec<SocketAddr> = self.ports.iter().map(rpc).collect();
+        let mut links = (wiring == Wiring::Proxied)
+            .then(|| Links::bind(direct.len()))
+            .transpose()?;
+        links.iter_mut().for_each(|links| links.lead(&direct));
+        let advertised = links.as_ref().map_or(&direct[..], Links::addresses);
         let mut members = Vec::new();
-        for (node, port) in ports.iter().enumerate() {
+        for (node, port) in self.ports.iter().enumerate() {
             std::fs::create_dir(self.home(node))?;
-            std::fs::write(self.config(node), self.configuration(node, *port))?;
-            let arguments = [
-                "-c".to_owned(),
-                self.config(node).display().to_string(),
-                "server".to_owned(),
-            ];
-            members.push(start(Store::Garage, self.program, &self.home(node), &arguments, *port)?);
+            // A proxy accepts only connections of nodes, so commands use the direct address.
+            std::fs::write(self.config(node), self.configuration(node, direct[node]))?;
+            let config = self.home(node).join("server.toml");
+            std::fs::write(&config, self.configuration(node, advertised[node]))?;
+            let arguments = ["-c".to_owned(), config.display().to_string(), "server".to_owned()];
+            let member = start(Store::Garage, self.program, &self.home(node), &arguments, *port)?;
+            links
+                .iter()
+                .for_each(|links| links.is_process(node, member.process_id()));
+            members.push(member);
         }
-        for node in 0..members.len() {
+        for (node, address) in advertised.iter().enumerate() {
             let id = self.patiently(node, &["node", "id", "-q"]).await?;
-            if node > 0 {
-                self.patiently(0, &["node", "connect", id.trim()]).await?;
-            }
             let (id, zone) = (id.split('@').next().unwrap_or_default(), format!("zone-{node}"));
+            for other in 0..node {
+                self.patiently(other, &["node", "connect", &format!("{id}@{address}")])
+                    .await?;
+            }
             self.patiently(0, &["layout", "assign", "-z", &zone, "-c", "100G", id])
                 .await?;
         }
@@ -272,8 +319,11 @@ impl Garage<'_> {
             secret_access_key: said("Secret key:"),
             region: "us-east-1".to_owned(),
         };
-        let endpoints = ports.into_iter().map(endpoint).collect();
-        Ok(Peer::new(Store::Garage, members, endpoints, credentials))
+        let endpoints = self.ports.iter().copied().map(endpoint).collect();
+        Ok(Peer {
+            links,
+            ..Peer::new(Store::Garage, members, endpoints, credentials)
+        })
     }
 
     fn home(&self, node: usize) -> PathBuf {
@@ -284,19 +334,26 @@ impl Garage<'_> {
         self.home(node).join("garage.toml")
     }
 
-    fn configuration(&self, node: usize, port: u16) -> String {
-        let (home, secret) = (self.home(node), "5e".repeat(32));
-        format!(
+    fn configuration(&self, node: usize, advertised: SocketAddr) -> String {
+        let (home, port, secret) = (self.home(node), self.ports[node], "5e".repeat(32));
+        let common = format!(
             "metadata_dir = {:?}\ndata_dir = {:?}\ndb_engine = \"lmdb\"\nreplication_factor = {}\n\
-             rpc_bind_addr = \"127.0.0.1:{rpc}\"\nrpc_public_addr = \"127.0.0.1:{rpc}\"\nrpc_secret = \"{secret}\"\n\
+             rpc_bind_addr = \"127.0.0.1:{rpc}\"\nrpc_public_addr = \"{advertised}\"\nrpc_secret = \"{secret}\"\n\
              [s3_api]\ns3_region = \"us-east-1\"\napi_bind_addr = \"127.0.0.1:{port}\"\n\
              [admin]\napi_bind_addr = \"127.0.0.1:{}\"\n",
             home.join("meta"),
             home.join("data"),
-            self.nodes,
+            self.ports.len(),
             port + 2,
             rpc = port + 1,
-        )
+        );
+        match self.has_k2v {
+            false => common,
+            true => format!(
+                "metadata_fsync = true\ndata_fsync = true\n{common}[k2v_api]\napi_bind_addr = \"127.0.0.1:{}\"\n",
+                port + 3
+            ),
+        }
     }
 
     /// What a command says that may have to wait until the nodes know each other.

@@ -85,6 +85,12 @@ impl System {
         self
     }
 
+    /// The same store, at the endpoints of another API.
+    pub(super) fn at(mut self, endpoints: Vec<Endpoint>) -> Self {
+        self.target.endpoints = endpoints;
+        self
+    }
+
     /// Any store that runs already, from `NAME=FILE`. The file sets the variables that SDKs know, and may set
     /// `SERVER_PIDS` (with commas between them) to have their processor time told.
     pub fn described(text: &str) -> Result<Self, SystemError> {
@@ -117,8 +123,7 @@ impl System {
 
     /// Processor time that its processes have used, all threads, in seconds.
     pub fn processor_seconds(&self) -> io::Result<f64> {
-        let ticks = self.processes.iter().map(|id| ticks(*id)).sum::<io::Result<u64>>()?;
-        Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+        processor_seconds(&self.processes)
     }
 
     /// The number behind a name in a file of `/proc/ID`, for all its processes together.
@@ -145,6 +150,12 @@ impl System {
 fn in_bucket(mut target: Target) -> Target {
     BUCKET.clone_into(&mut target.bucket);
     target
+}
+
+/// The CPU time that these processes have used.
+pub(super) fn processor_seconds(processes: &[u32]) -> io::Result<f64> {
+    let ticks = processes.iter().map(|id| ticks(*id)).sum::<io::Result<u64>>()?;
+    Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 
 /// User and system time of a process, from `/proc/ID/stat` (proc(5), fields 14 and 15).

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use trellis_verification::bench::{Cell, Compare, Join, Operation, Restart, System};
+use tokio::runtime::Builder;
+use trellis_verification::bench::{Cell, Compare, CompareItems, Join, Operation, Restart, System};
 use trellis_verification::clock::Clock;
 use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape, Traces};
 use trellis_verification::interruption::until_interrupted;
@@ -26,6 +27,11 @@ enum Command {
     /// each workload on them in turn. × is the throughput of trellis relative to the other store. Objects are read from
     /// the page cache, and clients run on the same cores as the stores.
     Compare(Compare),
+    /// Compare K2V inserts, reads, ranges and poll latency with Garage.
+    ///
+    /// Both stores sync every write. The last rows measure latencies while the links between three nodes are delayed.
+    /// Clients run in one thread, on the same cores as the stores.
+    K2v(CompareItems),
     /// Measure PUT and GET with several object sizes and numbers of clients.
     ///
     /// Starts `trellis` and runs each combination on it and on every store given with --beside, in turn. The latency of
@@ -70,18 +76,27 @@ struct Requests {
     folder: Option<PathBuf>,
 }
 
-#[tokio::main]
 #[expect(clippy::print_stderr, reason = "this is a program for people")]
-async fn main() -> ExitCode {
+fn main() -> ExitCode {
+    let command = Command::parse();
+    let mut runtime = match command {
+        // Small requests cost the client less without hand-offs between threads.
+        Command::K2v(_) => Builder::new_current_thread(),
+        Command::Compare(_) | Command::Requests(_) | Command::Join(_) | Command::Restart(_) => {
+            Builder::new_multi_thread()
+        }
+    };
     let measured = async {
-        match Command::parse() {
+        match command {
+            Command::K2v(compare) => compare.run().await,
             Command::Compare(compare) => compare.run().await,
             Command::Requests(options) => measure_requests(&options).await,
             Command::Restart(restart) => restart.run().await,
             Command::Join(join) => Ok(join.run().await?),
         }
     };
-    match until_interrupted(measured).await {
+    let runtime = runtime.enable_all().build().map_err(Into::into);
+    match runtime.and_then(|runtime| runtime.block_on(until_interrupted(measured))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("the measurement failed: {error}");

@@ -41,6 +41,8 @@ enum Workload {
     /// Many clients update one object with conditional writes: no update may be lost or applied twice.
     Chain,
     /// A mix of all operations on a few keys. With `--harm kill` this is the crash loop.
+    ///
+    /// K2V clients run as well, unless `--attach` is given or a binary has no K2V API.
     Mixed,
     /// Buckets are deleted while other clients write to them.
     Buckets,
@@ -240,7 +242,7 @@ async fn play(work: Work, common: &Common, seed: u64, binary: PathBuf) -> Result
         seed,
         operator,
     };
-    let mut outcome = Scene { work, launch, schedule }.play().await?;
+    let mut outcome = Scene { work, launch, schedule }.play_with_k2v().await?;
     outcome.summary.extend(left_out);
     Ok(outcome)
 }

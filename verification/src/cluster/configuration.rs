@@ -47,7 +47,23 @@ pub(super) fn listening_at(text: &str, port: u16) -> String {
         Some("advertise") => String::new(),
         Some(_) | None => format!("{line}\n"),
     };
-    text.lines().map(line).collect()
+    without_k2v(text).lines().map(line).collect()
+}
+
+/// The configuration with a K2V port at this address.
+pub(super) fn with_k2v(text: &str, address: &str) -> String {
+    format!("{}[k2v]\nlisten = \"{address}\"\n", without_k2v(text))
+}
+
+fn without_k2v(text: &str) -> String {
+    let mut table = "";
+    let lines = text.lines().filter(|line| {
+        if line.starts_with('[') {
+            table = line;
+        }
+        table != "[k2v]"
+    });
+    lines.map(|line| format!("{line}\n")).collect()
 }
 
 /// The data folder that a configuration names.
@@ -99,6 +115,13 @@ mod tests {
     fn a_visitor_listens_elsewhere() {
         let visitor = listening_at(GENERATED, 7);
         assert!(visitor.contains("[s3]\nlisten = \"127.0.0.1:7\"\n\n[links]\nlisten = \"127.0.0.1:8\"\n"));
+    }
+
+    #[test]
+    fn the_k2v_port_is_replaced_and_a_visitor_has_none() {
+        let text = with_k2v(&with_k2v(GENERATED, "127.0.0.1:4"), "127.0.0.1:5");
+        assert_eq!(text, format!("{GENERATED}[k2v]\nlisten = \"127.0.0.1:5\"\n"));
+        assert_eq!(listening_at(&text, 7), listening_at(GENERATED, 7));
     }
 
     #[test]

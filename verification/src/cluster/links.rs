@@ -49,7 +49,7 @@ pub struct Passed {
 
 /// A proxy before each node.
 #[derive(Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     shared: Arc<Shared>,
     listeners: Vec<TcpListener>,
     addresses: Vec<SocketAddr>,
@@ -71,7 +71,7 @@ struct Shared {
 
 impl Links {
     /// Proxies that listen, and connect to nobody yet.
-    pub(super) fn bind(nodes: usize) -> io::Result<Self> {
+    pub(crate) fn bind(nodes: usize) -> io::Result<Self> {
         let bind = |_| {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             listener.set_nonblocking(true)?;
@@ -101,19 +101,19 @@ impl Links {
     }
 
     /// Where each node is to be dialed.
-    pub(super) fn addresses(&self) -> &[SocketAddr] {
+    pub(crate) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
     /// Begins to lead connections to where the nodes listen.
-    pub(super) fn lead(&mut self, nodes: &[SocketAddr]) {
+    pub(crate) fn lead(&mut self, nodes: &[SocketAddr]) {
         for (to, (listener, target)) in self.listeners.drain(..).zip(nodes).enumerate() {
             self.tasks.spawn(accept(self.shared.clone(), listener, to, *target));
         }
     }
 
     /// The process of a node, if it runs.
-    pub(super) fn is_process(&self, node: usize, process: Option<u32>) {
+    pub(crate) fn is_process(&self, node: usize, process: Option<u32>) {
         self.shared.processes()[node] = process;
     }
 
@@ -123,7 +123,7 @@ impl Links {
     }
 
     /// From now on bytes get from one node to another in this way.
-    pub(super) fn set(&self, from: usize, to: usize, flow: Flow) {
+    pub(crate) fn set(&self, from: usize, to: usize, flow: Flow) {
         self.shared.flows[from][to].send_replace(flow);
     }
 

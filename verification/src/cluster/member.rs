@@ -55,6 +55,11 @@ impl Member {
         self.environment = environment;
     }
 
+    /// Appends arguments for all later starts.
+    pub(super) fn add_arguments(&mut self, arguments: &[&str]) {
+        self.arguments.extend(arguments.iter().map(OsString::from));
+    }
+
     /// From the next start on, it is this program. Returns the one before.
     pub(super) fn set_binary(&mut self, binary: PathBuf) -> PathBuf {
         std::mem::replace(&mut self.binary, binary)

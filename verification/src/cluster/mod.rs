@@ -20,7 +20,7 @@ pub use disks::namespace;
 pub use faults::{CLOCK_SKEW_VARIABLE, Replaced, Visitor, all_know, knows};
 pub(crate) use launch::free_ports;
 pub use launch::{Disks, Fittings, Launch, Shape, Traces, Wiring};
-use links::Links;
+pub(crate) use links::Links;
 pub use links::{Flow, Passed};
 pub(crate) use member::Member;
 
@@ -96,6 +96,8 @@ pub struct Cluster {
     launch: Launch,
     members: Vec<Member>,
     target: Target,
+    /// The K2V endpoint of each node, if the cluster was started with K2V.
+    k2v_endpoints: Vec<Endpoint>,
     /// The proxies between them, if there are any.
     links: Option<Links>,
     /// The small disks that they are on, if they are; after the members, which use them.
@@ -109,7 +111,20 @@ pub struct Cluster {
 impl Cluster {
     /// Starts all processes and waits until they serve.
     pub async fn start(launch: &Launch) -> Result<Self, ClusterError> {
-        let mut members = launch.members()?;
+        Self::start_members(launch, launch.members()?, Vec::new()).await
+    }
+
+    /// Like [`Cluster::start`], with a K2V port on every node.
+    pub(crate) async fn start_with_k2v(launch: &Launch) -> Result<Self, ClusterError> {
+        let (members, k2v_endpoints) = launch.members_with_k2v()?;
+        Self::start_members(launch, members, k2v_endpoints).await
+    }
+
+    async fn start_members(
+        launch: &Launch,
+        mut members: Vec<Member>,
+        k2v_endpoints: Vec<Endpoint>,
+    ) -> Result<Self, ClusterError> {
         let (links, disks) = (launch.wire()?, launch.disks()?);
         for (number, member) in members.iter_mut().enumerate() {
             member.start()?;
@@ -125,6 +140,7 @@ impl Cluster {
             target: target(launch, &members)?,
             replaced: vec![0; members.len()],
             other_binaries: vec![launch.fittings.other_binary.clone(); members.len()],
+            k2v_endpoints,
             members,
             links,
             disks,
@@ -134,6 +150,10 @@ impl Cluster {
     /// Where clients go.
     pub fn target(&self) -> &Target {
         &self.target
+    }
+
+    pub(crate) fn k2v_endpoints(&self) -> &[Endpoint] {
+        &self.k2v_endpoints
     }
 
     /// How many processes there are.

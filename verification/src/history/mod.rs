@@ -12,12 +12,14 @@
 //! twin for tests, [`anomaly`] gives the usual violations their names, [`conflict`] finds the few operations that
 //! cannot all be true, and [`report`] puts it into words.
 //!
-//! Keys of versioned buckets have a separate history and checker, in [`versions`].
+//! Keys of versioned buckets have a separate history and checker, in [`versions`]. So do K2V items, in
+//! [`items`].
 
 pub mod anomaly;
 pub mod brute;
 pub mod conflict;
 pub mod file;
+pub mod items;
 pub mod key;
 pub mod linear;
 pub mod report;

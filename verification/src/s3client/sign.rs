@@ -94,8 +94,25 @@ pub(super) fn escape_query(query: &[(String, String)]) -> String {
     pairs.join("&")
 }
 
+/// The API for which a request is signed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Service {
+    S3,
+    K2v,
+}
+
 /// The headers to add: date, hash of the body, and signature over these and all the others.
 pub(crate) fn sign(request: &Unsigned<'_>, who: &Credentials, at: OffsetDateTime) -> Vec<(String, String)> {
+    sign_for(Service::S3, request, who, at)
+}
+
+/// Like [`sign`], for any service.
+pub(super) fn sign_for(
+    service: Service,
+    request: &Unsigned<'_>,
+    who: &Credentials,
+    at: OffsetDateTime,
+) -> Vec<(String, String)> {
     let moment = at.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
     let moment = moment.expect("a date after year 0 has four digits of year");
     let hash = match request.payload {
@@ -117,16 +134,21 @@ pub(crate) fn sign(request: &Unsigned<'_>, who: &Credentials, at: OffsetDateTime
         .collect();
     let names: Vec<&str> = headers.iter().map(|(name, _)| name.as_str()).collect();
     let names = names.join(";");
-    let (path, query) = (escape_path(request.path), escape_query(request.query));
+    let query = escape_query(request.query);
+    let (service, path) = match service {
+        Service::S3 => ("s3", escape_path(request.path)),
+        // Every service except S3 encodes the path twice.
+        Service::K2v => ("k2v", escape_path(&escape_path(request.path))),
+    };
     let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{hash}", request.method);
 
-    let scope = format!("{day}/{}/s3/aws4_request", who.region);
+    let scope = format!("{day}/{}/{service}/aws4_request", who.region);
     let text = format!(
         "AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}",
         hex(&Sha256::digest(canonical))
     );
     let mut key = format!("AWS4{}", who.secret_access_key).into_bytes();
-    for part in [day, &who.region, "s3", "aws4_request"] {
+    for part in [day, &who.region, service, "aws4_request"] {
         key = authenticate(&key, part);
     }
     let (id, signature) = (&who.access_key_id, hex(&authenticate(&key, &text)));
@@ -142,7 +164,10 @@ fn authenticate(key: &[u8], text: &str) -> Vec<u8> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::sign::{self, Credentials, Unsigned};
+use super::sign::{self, Credentials, Service, Unsigned};
 use crate::clock;
 use crate::history::{Condition, Entry, Outcome};
 
@@ -37,6 +37,7 @@ pub struct Request {
     headers: Vec<(String, String)>,
     body: Bytes,
     payload: Payload,
+    service: Service,
 }
 
 /// Whether a signature covers the body.
@@ -65,6 +66,15 @@ impl Request {
             headers: Vec::new(),
             body: Bytes::new(),
             payload: Payload::Signed,
+            service: Service::S3,
+        }
+    }
+
+    /// A K2V request for a partition key, or for the bucket if the key is empty.
+    pub(crate) fn k2v(method: Method, bucket: &str, partition: &str) -> Self {
+        Request {
+            service: Service::K2v,
+            ..Request::new(method, bucket, partition)
         }
     }
 
@@ -107,7 +117,8 @@ impl Request {
         let mut headers = self.headers.clone();
         headers.push(("host".to_owned(), host.to_owned()));
         let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
-        let added = sign::sign(
+        let added = sign::sign_for(
+            self.service,
             &Unsigned {
                 method,
                 path,

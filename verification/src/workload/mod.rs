@@ -8,6 +8,7 @@ pub mod buckets;
 pub mod chain;
 pub mod follow;
 mod harm;
+mod items;
 pub mod mixed;
 pub mod nemesis;
 mod notice;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::items::Items;
 use super::scene::SceneError;
 use super::{INSPECTOR, Outcome, back_off};
 use crate::clock::Clock;
@@ -19,7 +20,11 @@ const READ_WITHIN: Duration = Duration::from_secs(20);
 const PROCESSES_MIN: usize = 3;
 
 /// Reads everything while one process after the other is away; judges the history again.
-pub(super) async fn read_without_each(cluster: &mut Cluster, outcome: Outcome) -> Result<Outcome, SceneError> {
+pub(super) async fn read_without_each(
+    cluster: &mut Cluster,
+    outcome: Outcome,
+    items: Option<&Items>,
+) -> Result<Outcome, SceneError> {
     let Some((target, recorder)) = outcome.asked.clone().filter(|_| cluster.len() >= PROCESSES_MIN) else {
         return Ok(outcome);
     };
@@ -39,6 +44,9 @@ pub(super) async fn read_without_each(cluster: &mut Cluster, outcome: Outcome) -
                 faults.push(format!("{key} cannot be read without node {}: {last:?}", away + 1));
                 break;
             }
+        }
+        if let Some(items) = items {
+            items.read_without(away).await;
         }
         cluster.start_again(away)?;
         cluster.wait_until_ready(away).await?;

@@ -1,8 +1,10 @@
 //! A whole run: a cluster, a workload, harm, an operator, and what is looked at when all of that is over.
 
+use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 
 use super::audit::{self, Audit};
+use super::items::Items;
 use super::nemesis::{self, Schedule};
 use super::operator::{Changes, Operator, SETTLED_WITHIN};
 use super::{Outcome, WorkloadError, buckets, chain, mixed, notice, peace, race};
@@ -64,9 +66,26 @@ impl Work {
 }
 
 impl Scene {
-    /// Plays it.
+    /// Plays it, with S3 clients only.
     pub async fn play(&self) -> Result<Outcome, SceneError> {
-        let mut cluster = Cluster::start(&self.launch).await?;
+        self.play_on(Cluster::start(&self.launch).await?, None).await
+    }
+
+    /// Plays it, and adds K2V clients to the mixed workload if every binary of the run has the K2V API.
+    pub async fn play_with_k2v(&self) -> Result<Outcome, SceneError> {
+        match self.work {
+            Work::Mixed(mixed) if self.launch.supports_k2v()? => {
+                let cluster = Cluster::start_with_k2v(&self.launch).await?;
+                let items = Items::prepare(cluster.target(), cluster.k2v_endpoints(), mixed).await?;
+                let mut outcome = self.play_on(cluster, Some(&items)).await?;
+                items.conclude(&mut outcome);
+                Ok(outcome)
+            }
+            Work::Mixed(_) | Work::Race(_) | Work::Chain(_) | Work::Buckets(_) => self.play().await,
+        }
+    }
+
+    async fn play_on(&self, mut cluster: Cluster, items: Option<&Items>) -> Result<Outcome, SceneError> {
         let mut target = cluster.target().clone();
         if self.schedule.is_planned() {
             target.attempts = ATTEMPTS_OF_SDKS;
@@ -75,7 +94,8 @@ impl Scene {
         if let Some(operator) = operator {
             operator.share_zones().await.ok_or(SceneError::Zones)?;
         }
-        let work = operated(operator, self.work.run(&target));
+        let clients = async { tokio::join!(self.work.run(&target), OptionFuture::from(items.map(Items::run))).0 };
+        let work = operated(operator, clients);
         let ((outcome, changes), done) = nemesis::during(&mut cluster, &self.schedule, work).await?;
         let mut outcome = outcome?;
         outcome.add(&done.to_string());
@@ -84,7 +104,7 @@ impl Scene {
             notice::judge(&mut outcome);
         }
         if operator.is_none() && outcome.is_good() {
-            outcome = peace::read_without_each(&mut cluster, outcome).await?;
+            outcome = peace::read_without_each(&mut cluster, outcome, items).await?;
         }
         if let Some(operator) = operator {
             judge_changes(changes, &mut outcome);
@@ -100,6 +120,9 @@ impl Scene {
                 };
                 audit::run(audit, &done.replaced, &mut outcome).await?;
             }
+        }
+        if let Some(items) = items.filter(|_| outcome.is_good()) {
+            items.verify().await;
         }
         Ok(outcome)
     }

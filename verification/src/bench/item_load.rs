@@ -1,0 +1,235 @@
+//! The K2V clients of the benchmark. Any failed request ends the measurement.
+
+use std::fmt::{self, Display, Formatter};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use hyper::StatusCode;
+use trellis_s3api::store::items::{ItemKey, ItemWrite, KeyRange};
+
+use super::system::{ANSWER_TIMEOUT, BUCKET, System, processor_seconds};
+use super::times::Times;
+use crate::clock::Clock;
+use crate::k2v::http;
+use crate::s3client::{Connection, Reply, Request};
+
+const VALUE_BYTES: usize = 256;
+/// The items that exist before a measurement.
+const PARTITIONS: u32 = 32;
+const ITEMS_PER_PARTITION: usize = 200;
+const PAGE_ITEMS: usize = 100;
+const POLL_TIMEOUT_S: u64 = 30;
+/// How long a poll has waited, at least, when its item is written. It must exceed the round-trip time between nodes.
+const POLL_HEAD_START: Duration = Duration::from_millis(200);
+
+/// What each client does repeatedly.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    /// Inserts a new item without a token.
+    Insert,
+    /// Reads a random item.
+    Read,
+    /// Reads a page from a random position.
+    Range,
+    /// Polls an item on one node and replaces its value through the next. The time runs from sending the write until the
+    /// poll returns.
+    Poll,
+}
+
+/// The result of one round.
+pub(super) struct Measured {
+    operation: Operation,
+    pub(super) rate: f64,
+    times: Times,
+    /// CPU seconds of all nodes and of this process.
+    cpu_seconds: [f64; 2],
+}
+
+/// Writes the items that are read later, and checks that a page of them is complete.
+pub(super) async fn prepare(system: &System) -> Result<(), String> {
+    let mut client = Client::new(system, 0);
+    for partition in 0..PARTITIONS {
+        let writes: Vec<_> = (0..ITEMS_PER_PARTITION)
+            .map(|sort| insert(stored_key(partition, sort), None))
+            .collect();
+        client.write(&writes).await?;
+    }
+    let page = client.send(&page_request(), StatusCode::OK).await?;
+    match http::parse_page(&page)
+        .map_err(|failure| failure.to_string())?
+        .entries
+        .len()
+    {
+        PAGE_ITEMS => Ok(()),
+        items => Err(format!(
+            "{}: a page has {items} items instead of {PAGE_ITEMS}",
+            system.name
+        )),
+    }
+}
+
+pub(super) async fn measure(
+    system: &System,
+    operation: Operation,
+    clients: u32,
+    duration: Duration,
+) -> Result<Measured, String> {
+    let cpu_seconds = || {
+        let both = system
+            .processor_seconds()
+            .and_then(|nodes| Ok([nodes, processor_seconds(&[std::process::id()])?]));
+        both.map_err(|error| format!("cannot read the CPU time of a process: {error}"))
+    };
+    let (before, clock) = (cpu_seconds()?, Clock::start());
+    let run = async |number| {
+        let (mut client, mut times) = (Client::new(system, number), Times::default());
+        while clock.elapsed() < duration {
+            times.add(Some(client.run(operation).await?));
+        }
+        Ok::<_, String>(times)
+    };
+    let times = Times::of_all(try_join_all((0..clients).map(run)).await?);
+    let (elapsed, after) = (clock.elapsed(), cpu_seconds()?);
+    Ok(Measured {
+        operation,
+        rate: times.count() as f64 / elapsed.as_secs_f64(),
+        times,
+        cpu_seconds: [0, 1].map(|index| after[index] - before[index]),
+    })
+}
+
+struct Client<'a> {
+    system: &'a System,
+    number: u32,
+    connection: Connection,
+}
+
+impl<'a> Client<'a> {
+    fn new(system: &'a System, number: u32) -> Self {
+        Client {
+            system,
+            number,
+            connection: system.connection(number),
+        }
+    }
+
+    /// Returns the latency.
+    async fn run(&mut self, operation: Operation) -> Result<Duration, String> {
+        let clock = Clock::start();
+        match operation {
+            Operation::Insert => self.write(&[insert(self.new_key("inserted"), None)]).await?,
+            Operation::Read => {
+                let key = stored_key(fastrand::u32(..PARTITIONS), fastrand::usize(..ITEMS_PER_PARTITION));
+                self.send(&http::read(BUCKET, &key), StatusCode::OK).await?;
+            }
+            Operation::Range => drop(self.send(&page_request(), StatusCode::OK).await?),
+            Operation::Poll => return self.poll().await,
+        }
+        Ok(clock.elapsed())
+    }
+
+    async fn poll(&mut self) -> Result<Duration, String> {
+        let (key, mut writer) = (self.new_key("polled"), Client::new(self.system, self.number + 1));
+        writer.write(&[insert(key.clone(), None)]).await?;
+        let reply = self.send(&http::read(BUCKET, &key), StatusCode::OK).await?;
+        let token = http::parse_item(&reply)
+            .ok()
+            .flatten()
+            .ok_or_else(|| http::describe(&reply))?
+            .token;
+        let (request, clock) = (http::poll_item(BUCKET, &key, &token, POLL_TIMEOUT_S), Clock::start());
+        let poll = async { self.send(&request, StatusCode::OK).await.map(|_| clock.elapsed()) };
+        let write = async {
+            // The random part keeps the clients from writing in lockstep.
+            tokio::time::sleep(POLL_HEAD_START.mul_f64(1.0 + fastrand::f64())).await;
+            let sent = clock.elapsed();
+            writer.write(&[insert(key, Some(token))]).await.map(|()| sent)
+        };
+        let (returned, sent) = tokio::try_join!(poll, write)?;
+        let early = || format!("{}: a poll returned before its item changed", self.system.name);
+        returned.checked_sub(sent).ok_or_else(early)
+    }
+
+    fn new_key(&self, prefix: &str) -> ItemKey {
+        ItemKey {
+            partition: format!("{prefix}-{}", self.number),
+            sort: format!("{:016x}", fastrand::u64(..)),
+        }
+    }
+
+    async fn write(&mut self, writes: &[ItemWrite]) -> Result<(), String> {
+        self.send(&http::write(BUCKET, writes), StatusCode::NO_CONTENT)
+            .await
+            .map(drop)
+    }
+
+    async fn send(&mut self, request: &Request, expected: StatusCode) -> Result<Reply, String> {
+        let reply = self
+            .connection
+            .exchange(request, self.system.credentials(), ANSWER_TIMEOUT);
+        let problem = match reply.await {
+            Ok(reply) if reply.status == expected => return Ok(reply),
+            Ok(reply) => http::describe(&reply),
+            Err(failure) => failure.to_string(),
+        };
+        Err(format!("{}: {request}: {problem}", self.system.name))
+    }
+}
+
+fn stored_key(partition: u32, sort: usize) -> ItemKey {
+    ItemKey {
+        partition: format!("stored-{partition}"),
+        sort: format!("{sort:016}"),
+    }
+}
+
+fn insert(key: ItemKey, token: Option<String>) -> ItemWrite {
+    let mut value = vec![0; VALUE_BYTES];
+    fastrand::fill(&mut value);
+    let value = Some(Bytes::from(value));
+    ItemWrite { key, token, value }
+}
+
+fn page_request() -> Request {
+    let first = stored_key(
+        fastrand::u32(..PARTITIONS),
+        fastrand::usize(..=ITEMS_PER_PARTITION - PAGE_ITEMS),
+    );
+    let range = KeyRange {
+        start: Some(first.sort),
+        ..KeyRange::default()
+    };
+    http::read_range(BUCKET, &first.partition, &range, PAGE_ITEMS)
+}
+
+impl Display for Operation {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Operation::Insert => write!(f, "insert {VALUE_BYTES} B"),
+            Operation::Read => write!(f, "read {VALUE_BYTES} B"),
+            Operation::Range => write!(f, "range of {PAGE_ITEMS} items"),
+            Operation::Poll => write!(f, "write sent to poll returned"),
+        }
+    }
+}
+
+/// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
+impl Display for Measured {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let [median, p99] = [50, 99].map(|percent| self.times.percentile_ms(percent).unwrap_or(f64::NAN));
+        let [server, client] = self
+            .cpu_seconds
+            .map(|seconds| 1e3 * seconds / self.times.count() as f64);
+        match self.operation {
+            Operation::Poll => write!(f, "| {median:.2} | {p99:.2} | |"),
+            Operation::Insert | Operation::Read | Operation::Range => {
+                write!(
+                    f,
+                    "{:.0} | {median:.2} | {p99:.2} | {server:.3} | {client:.3}",
+                    self.rate
+                )
+            }
+        }
+    }
+}
