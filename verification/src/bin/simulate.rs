@@ -13,7 +13,7 @@ use trellis_verification::clock::Clock;
 use trellis_verification::history::file;
 use trellis_verification::simulation::scenario::play;
 use trellis_verification::simulation::{
-    Field, Run, Sabotage, Scale, Setup, Tally, VERSIONED_OPERATIONS, Weather, run, shrink,
+    Field, ITEM_OPERATIONS, Run, Sabotage, Scale, Setup, Tally, VERSIONED_OPERATIONS, Weather, run, shrink,
 };
 
 /// Simulate clusters: many clients and injected faults, followed by a fault-free phase in which the cluster must
@@ -34,7 +34,7 @@ struct Arguments {
     #[arg(long)]
     minutes: Option<u64>,
     /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty` or `decay`.
-    /// No seed selects `versions`.
+    /// No seed selects `versions` or `k2v`.
     #[arg(long, value_enum)]
     weather: Option<Weather>,
     /// The number of nodes. 0 cycles through 3, 1 and 5, and in storms through 5, 4 and 3.
@@ -150,7 +150,7 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     let turns: [usize; 4] = match weather {
         Weather::Varied | Weather::Plenty => [3, 1, 3, 5],
         Weather::Decay => [3, 3, 5, 4],
-        Weather::Versions => [3, 4, 3, 5],
+        Weather::Versions | Weather::K2v => [3, 4, 3, 5],
         Weather::Storm => [5, 4, 5, 3],
     };
     let turn = usize::try_from(seed % 4).unwrap_or(0);
@@ -216,7 +216,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 }
 
 fn operations(run: &Run) -> u64 {
-    run.history.len() as u64 + run.tally.of(VERSIONED_OPERATIONS)
+    run.history.len() as u64 + run.tally.of(VERSIONED_OPERATIONS) + run.tally.of(ITEM_OPERATIONS)
 }
 
 fn replay(setup: &Setup) -> String {

@@ -9,7 +9,7 @@
 //! A *storm* ([`Weather`]) is shorter: layouts follow each other as fast as they can over links that are late, and what lies
 //! on the disks is held against what clients were told all the while. Where there is *plenty*, a bucket holds thousands of
 //! keys from the start. In *decay*, files of one node are corrupted, truncated and lost. With *versions*, clients use versioned
-//! buckets instead.
+//! buckets instead, and with *K2V* they use items.
 //!
 //! The nodes are the ones that the binary runs, from the object store down to the rules of `trellis-spec`; only network,
 //! disks, clock and randomness are twins. Everything that chance decides is drawn from one seed: the same seed gives the
@@ -22,6 +22,7 @@ mod cluster;
 mod design;
 mod faults;
 mod inspection;
+mod items;
 mod records;
 mod sabotage;
 pub mod scenario;
@@ -56,6 +57,7 @@ use records::recording::Recording;
 
 pub use design::setup::{Field, Scale, Setup, Weather};
 pub use design::shrink::shrink;
+pub use items::ITEM_OPERATIONS;
 pub use records::journal::Harm;
 pub use records::tally::Tally;
 pub use sabotage::Sabotage;
@@ -147,8 +149,10 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<Part>) {
 }
 
 async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
-    if setup.weather == Weather::Versions {
-        return versions::scenario(setup, simulation, world).await;
+    match setup.weather {
+        Weather::Versions => return versions::scenario(setup, simulation, world).await,
+        Weather::K2v => return items::scenario(setup, simulation, world).await,
+        Weather::Varied | Weather::Storm | Weather::Plenty | Weather::Decay => {}
     }
     healing::begin(&world).await;
     if world.shape.weather == Weather::Plenty {
@@ -162,7 +166,7 @@ async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
         is_over.set(true);
     };
     match world.shape.weather {
-        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => troubled.await,
+        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions | Weather::K2v => troubled.await,
         Weather::Storm => {
             _ = tokio::join!(
                 troubled,

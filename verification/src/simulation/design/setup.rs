@@ -40,6 +40,8 @@ pub enum Weather {
     Decay,
     /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or `decay`.
     Versions,
+    /// Clients use K2V items. The seed selects the faults of `varied`, `storm` or `decay`.
+    K2v,
 }
 
 /// Bounds on what a seed draws, to make the run that shows an anomaly smaller.
@@ -102,6 +104,11 @@ impl Setup {
         Setup::under(Weather::Versions, seed, nodes)
     }
 
+    /// The same seed with the K2V workload.
+    pub fn k2v(seed: u64, nodes: usize) -> Self {
+        Setup::under(Weather::K2v, seed, nodes)
+    }
+
     fn under(weather: Weather, seed: u64, nodes: usize) -> Self {
         Setup {
             weather,
@@ -118,6 +125,7 @@ impl Weather {
             Weather::Varied | Weather::Decay => (9, 7, 30),
             Weather::Storm => (10, 3, 6),
             Weather::Versions => (9, 3, 30),
+            Weather::K2v => (9, 6, 30),
             Weather::Plenty => (9, 5_000, 10),
         };
         Scale {
@@ -194,6 +202,7 @@ impl Display for Weather {
             Weather::Plenty => "plenty",
             Weather::Decay => "decay",
             Weather::Versions => "versions",
+            Weather::K2v => "k2v",
         })
     }
 }

@@ -90,11 +90,12 @@ impl Shape {
             Weather::Plenty => Shape::plenty(dice, setup),
             Weather::Decay => Shape::decay(dice, setup),
             Weather::Versions => Shape::versions(dice, setup),
+            Weather::K2v => Shape::k2v(dice, setup),
         }
     }
 
-    /// The faults of another profile, with garbage collection that keeps up with the clients.
-    fn versions(dice: &Dice, setup: &Setup) -> Self {
+    /// The faults of a random other profile, with short tombstone ages if all clocks are correct.
+    fn with_any_faults(dice: &Dice, setup: &Setup) -> Self {
         let mut shape = match dice.below(10) {
             0..3 => Shape::storm(dice, setup),
             3 => Shape::decay(dice, setup),
@@ -108,6 +109,20 @@ impl Shape {
             // Nothing is collected until its deadline has passed by this margin.
             (limits.clock_skew_max_ms, limits.tombstone_age_s) = (1_000, *dice.pick(&[1, 5]));
         }
+        shape
+    }
+
+    /// Tombstones are purged while the clients run.
+    fn k2v(dice: &Dice, setup: &Setup) -> Self {
+        let mut shape = Shape::with_any_faults(dice, setup);
+        shape.limits.tombstone_age_s = shape.limits.tombstone_age_s.min(5);
+        shape
+    }
+
+    /// Garbage collection keeps up with the clients.
+    fn versions(dice: &Dice, setup: &Setup) -> Self {
+        let mut shape = Shape::with_any_faults(dice, setup);
+        let limits = &mut shape.limits;
         (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
         (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
         shape.keys = shape.keys.min(dice.below(3) + 1);

@@ -42,7 +42,7 @@ pub(crate) async fn go_on(world: World, until: Duration) {
     let (processes, links, disks) = (until(Field::Processes), until(Field::Links), until(Field::Disks));
     let (clocks, layouts) = (until(Field::Clocks), until(Field::Layouts));
     match world.shape.weather {
-        Weather::Varied | Weather::Plenty | Weather::Versions => {
+        Weather::Varied | Weather::Plenty | Weather::Versions | Weather::K2v => {
             _ = tokio::join!(
                 crash_again_and_again(&world, processes),
                 spoil_links(&world, links),

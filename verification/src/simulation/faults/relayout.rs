@@ -96,7 +96,7 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
     let newest = known.peer.knowledge.newest()?;
     let members = world.cluster.members();
     let most = match world.shape.weather {
-        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => members.len().min(5),
+        Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions | Weather::K2v => members.len().min(5),
         Weather::Storm => members.len().min(3),
     };
     // What one disk lets rot must be elsewhere too.
@@ -108,14 +108,14 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
     let replicas = match world.shape.weather {
         // Fewer have no minority that could lack anything.
         Weather::Storm if dice.percent(50) => most,
-        Weather::Storm | Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions => {
+        Weather::Storm | Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions | Weather::K2v => {
             least + dice.below(most - least + 1)
         }
     };
     let everywhere = dice.percent(30).then(|| draw_places(world, members.len(), replicas));
     let places = |before: &Vec<u16>| match (&everywhere, world.shape.weather) {
         (Some(everywhere), _) => everywhere.clone(),
-        (None, Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions) => {
+        (None, Weather::Varied | Weather::Plenty | Weather::Decay | Weather::Versions | Weather::K2v) => {
             draw_places(world, members.len(), replicas)
         }
         (None, Weather::Storm) => draw_others(world, before, members.len(), replicas),

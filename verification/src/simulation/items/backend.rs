@@ -1,0 +1,106 @@
+//! K2V requests to the stores of simulated nodes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use trellis_node::store::ClusterStore;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::items::{
+    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+};
+
+use crate::k2v::{Backend, Failure, nanos};
+use crate::simulation::clients::session::Session;
+use crate::simulation::cluster::Told;
+
+/// Sends each request to the store of a random node.
+pub(super) struct SimulatedBackend<'a> {
+    pub(super) session: Session,
+    pub(super) bucket: &'a BucketName,
+    /// How far all clocks have been advanced.
+    pub(super) skipped: &'a Cell<Duration>,
+}
+
+impl SimulatedBackend<'_> {
+    /// Looks the bucket up for each request, as the K2V server does.
+    async fn send<T, F>(
+        &self,
+        request: impl FnOnce(ClusterStore, BucketInfo) -> F + Send + 'static,
+    ) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let (world, name) = (&self.session.world, self.bucket.clone());
+        let told = self
+            .session
+            .ask(world.dice.below(world.cluster.len()), |store| async move {
+                let bucket = store.bucket(&name).await?;
+                request(store, bucket).await
+            });
+        match told.await {
+            Told::Answer(Ok(response)) => Ok(response),
+            Told::Answer(Err(
+                error @ (StoreError::OutcomeUnknown
+                | StoreError::Unavailable(_)
+                | StoreError::SlowDown
+                | StoreError::StorageFull),
+            )) => Err(Failure::Unknown(error.to_string())),
+            Told::Answer(Err(error)) => Err(Failure::Unexpected(error.to_string())),
+            Told::NotSent => Err(Failure::NotSent("the node is down".to_owned())),
+            Told::Crashed | Told::HungUp => Err(Failure::Unknown("no response".to_owned())),
+        }
+    }
+}
+
+impl Backend for SimulatedBackend<'_> {
+    fn now(&self) -> u64 {
+        self.session.world.journal.now() + nanos(self.skipped.get())
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.session.world.dice.wait(duration).await;
+    }
+
+    async fn write(&self, writes: Vec<ItemWrite>) -> Result<(), Failure> {
+        self.send(|store, bucket| async move { store.write_items(&bucket, writes).await })
+            .await
+    }
+
+    async fn read(&self, key: ItemKey) -> Result<Option<Item>, Failure> {
+        self.send(|store, bucket| async move { store.read_item(&bucket, &key).await })
+            .await
+    }
+
+    async fn read_range(&self, partition: String, range: KeyRange, limit: usize) -> Result<RangePage<Item>, Failure> {
+        self.send(move |store, bucket| async move { store.read_items(&bucket, &partition, &range, limit).await })
+            .await
+    }
+
+    async fn read_index(&self, range: KeyRange, limit: usize) -> Result<RangePage<PartitionCounts>, Failure> {
+        self.send(move |store, bucket| async move { store.read_index(&bucket, &range, limit).await })
+            .await
+    }
+
+    async fn poll_item(&self, key: ItemKey, token: String, timeout: Duration) -> Result<PolledItem, Failure> {
+        self.send(move |store, bucket| async move { store.poll_item(&bucket, &key, &token, timeout).await })
+            .await
+    }
+
+    async fn poll_range(
+        &self,
+        partition: String,
+        range: KeyRange,
+        marker: Option<String>,
+        timeout: Duration,
+    ) -> Result<Option<RangeChanges>, Failure> {
+        self.send(move |store, bucket| async move {
+            store
+                .poll_range(&bucket, &partition, &range, marker.as_deref(), timeout)
+                .await
+        })
+        .await
+    }
+}

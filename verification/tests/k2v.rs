@@ -1,0 +1,50 @@
+//! K2V items on simulated nodes: runs that must pass, and an injected bug that must be detected.
+
+use trellis_verification::simulation::{Run, Sabotage, Setup, Tally, run};
+
+/// The seeds in which the events and the bug must occur.
+const SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
+/// What the runs must cover.
+const EVENTS: &[&str] = &[
+    "k2v: a value was inserted with a token",
+    "k2v: a value was inserted without a token",
+    "k2v: an item was deleted",
+    "k2v: a write had an unknown outcome",
+    "k2v: a read returned concurrent values",
+    "k2v: a range had several pages",
+    "k2v: a range was read in reverse",
+    "k2v: an item poll returned a change",
+    "k2v: an item poll timed out",
+    "k2v: a range poll returned changes",
+    "k2v: a range poll timed out",
+    "k2v: the index matched the items",
+    "k2v: all tombstones were purged",
+    "k2v: a bucket's deletion prevented an insert",
+    "k2v: an insert prevented a bucket's deletion",
+    "a layout was elected",
+    "a node crashed",
+];
+
+fn short_run(seed: u64, sabotage: Sabotage) -> Run {
+    let mut setup = Setup::k2v(seed, 3);
+    (setup.sabotage, setup.scale.safety_max_s) = (sabotage, 6);
+    run(setup)
+}
+
+#[test]
+fn items_satisfy_their_claims_under_faults() {
+    let tally = Tally::default();
+    let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
+    for seed in SEEDS.take_while(|_| missing().is_some()) {
+        let run = short_run(seed, Sabotage::None);
+        assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
+        tally.add_all(&run.tally);
+    }
+    assert_eq!(missing(), None, "\n{tally}");
+}
+
+#[test]
+fn writes_that_were_acknowledged_before_they_were_durable_are_detected() {
+    let mut faults = SEEDS.flat_map(|seed| short_run(seed, Sabotage::EagerWrites).faults);
+    assert!(faults.any(|fault| fault.starts_with("LostWrite")));
+}
