@@ -1,12 +1,21 @@
 //! Where a node keeps what in its row store, as `trellis_node::cluster` lays it out: for those who look at its disk behind
 //! its back.
 
-use trellis_spec::layout::{LayoutVersion, Partition};
+use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
+
+use trellis_node::cluster::decode;
+use trellis_node::storage::{Rows, RowsError};
+use trellis_spec::causal::Entry;
+use trellis_spec::layout::{Knowledge, LayoutVersion, Partition};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{Block, BlockName, Body, Row, VersionId};
+use trellis_spec::row::{Blob, Block, BlockName, Body, Row, VersionId};
 
 /// The table of the rows.
 pub(crate) const ROWS: u8 = b'h';
+/// The table of the values of K2V items.
+const ITEM_VALUES: u8 = b'V';
 /// The table of the floors.
 const FLOORS: u8 = b'f';
 /// The tables of the references to blocks, and of the marks that the last ones left. Both lie under the first layout,
@@ -61,6 +70,47 @@ pub(crate) fn blocks_of(cell: &Cell<Row>) -> Vec<Block> {
         Some(Body::Blocks(blocks)) => blocks.clone(),
         Some(Body::Inline(_) | Body::Paged(_)) | None => Vec::new(),
     }
+}
+
+/// A value or tombstone of a K2V item.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ItemValue {
+    pub(crate) partition: Partition,
+    /// The bucket's ID, the item's keys and the value's dot.
+    pub(crate) key: Vec<u8>,
+    pub(crate) is_live: bool,
+}
+
+impl Display for ItemValue {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_live { "value" } else { "tombstone" };
+        write!(
+            f,
+            "the K2V {kind} {} of partition {}",
+            self.key.escape_ascii(),
+            self.partition.0
+        )
+    }
+}
+
+/// The readable values that a node stores for the partitions that it currently has.
+pub(crate) fn item_values(
+    rows: &dyn Rows,
+    knowledge: &Knowledge,
+    node: NodeId,
+) -> Result<BTreeSet<ItemValue>, RowsError> {
+    let found = rows.scan(&[ITEM_VALUES], &[ITEM_VALUES + 1], usize::MAX)?.value;
+    let values = found.into_iter().filter_map(|(physical, row)| {
+        let (partition, entered, key) = parse(&physical)?;
+        let (_, content): (Entry, Option<Blob>) = decode(&row).ok()?;
+        let is_live = content.is_some();
+        (knowledge.entered(node, partition) == Some(entered)).then_some(ItemValue {
+            partition,
+            key,
+            is_live,
+        })
+    });
+    Ok(values.collect())
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ const EVENTS: &[&str] = &[
     "k2v: a range poll timed out",
     "k2v: the index matched the items",
     "k2v: all tombstones were purged",
+    "k2v: the replicas converged",
     "k2v: a bucket's deletion prevented an insert",
     "k2v: an insert prevented a bucket's deletion",
     "a layout was elected",

@@ -19,7 +19,7 @@ use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Row};
 use trellis_spec::stamp::Stamp;
 
-use crate::stored::{ROWS, blocks_of, parse};
+use crate::stored::{ItemValue, ROWS, blocks_of, item_values, parse};
 
 /// More rows than any run writes.
 const ROWS_MAX: usize = 10_000_000;
@@ -31,6 +31,7 @@ struct Copy {
     me: NodeId,
     knowledge: Knowledge,
     rows: BTreeMap<(Partition, Vec<u8>), Cell<Row>>,
+    item_values: BTreeSet<ItemValue>,
     blocks: BlockFiles,
 }
 
@@ -73,6 +74,21 @@ pub(super) async fn compare(folders: &[&Path]) -> io::Result<Truth> {
                 partition.0,
                 String::from_utf8_lossy(key)
             ));
+        }
+    }
+    let values: BTreeSet<&ItemValue> = copies.iter().flat_map(|copy| &copy.item_values).collect();
+    for value in values.into_iter().filter(|value| value.is_live) {
+        let replicas = replicas(newest, value.partition, &copies);
+        let holders = replicas
+            .iter()
+            .flatten()
+            .filter(|copy| copy.item_values.contains(value))
+            .count();
+        if holders >= majority(replicas.len()) {
+            truth.rows += 1;
+            if holders < replicas.len() {
+                truth.misses(value.to_string());
+            }
         }
     }
     for Block { name, .. } in blocks {
@@ -125,6 +141,7 @@ impl Copy {
         };
         Ok(Copy {
             me,
+            item_values: item_values(&*rows, &knowledge, me).map_err(io::Error::other)?,
             knowledge,
             rows: read,
             blocks: BlockFiles::open(&data, &blocks, &*env.random).map_err(io::Error::other)?,

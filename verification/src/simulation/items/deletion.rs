@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 
 use crate::simulation::World;
+use crate::simulation::clients::fleeting::bucket_name;
 use crate::simulation::clients::session::{Manners, Session};
 use crate::simulation::cluster::Told;
 
@@ -20,7 +21,7 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
     let session = Session::new(0, world, Manners::Hasty);
     for number in (0..).take_while(|_| world.dice.now() < until) {
         world.dice.pause(PAUSE_MAX).await;
-        let name = BucketName::parse(&format!("race-{number}")).expect("the name is valid");
+        let name = bucket_name(&format!("race-{number}"));
         let origin = session.origin(None);
         let created = session.ask(
             node(world),

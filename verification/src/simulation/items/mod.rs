@@ -2,6 +2,7 @@
 
 mod backend;
 mod deletion;
+mod replicas;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -24,12 +25,12 @@ const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
 pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
     healing::begin(&world).await;
-    let bucket = world.journal.lasting().expect("the bucket has been created").name;
+    let bucket = world.journal.lasting().expect("the bucket has been created");
     let (log, skipped, shape) = (Log::default(), Cell::default(), &world.shape);
     let session = |manners| {
         let backend = SimulatedBackend {
             session: Session::new(0, &world, manners),
-            bucket: &bucket,
+            bucket: &bucket.name,
             skipped: &skipped,
         };
         k2v::Session::new(backend, &log)
@@ -58,6 +59,7 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
 
     // Reads repair replicas, so anti-entropy must finish before the first one.
     wholeness::prove(&world).await;
+    replicas::check_redundancy(&world, &bucket);
     verifier.verify().await;
     if relayout::replicas(&world) >= 3 {
         let offline = world.dice.below(world.cluster.len());
@@ -70,6 +72,7 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
         world.cluster.set_clock(at, (nanos(CLOCK_STEP) / 1000).cast_signed(), 0);
     }
     verifier.await_purge().await;
+    replicas::await_convergence(&world, &bucket).await;
     verifier.verify().await;
     conclude(setup, &simulation, &world, &log)
 }
