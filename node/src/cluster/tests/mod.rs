@@ -9,6 +9,7 @@ mod due;
 mod encodings;
 mod events;
 mod forgetting;
+mod items;
 mod lost;
 mod misses;
 mod on_disk;

@@ -9,19 +9,23 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_s3api::object::hex;
+use trellis_spec::causal::{self, Dot, Item};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::register::{Accepted, Cell, Content, OpId};
 use trellis_spec::row::{
-    AccessKey, Address, Annotation, Base, Block, BlockName, BlockReference, Body, Bucket, BucketId, BucketName,
+    AccessKey, Address, Annotation, Base, Blob, Block, BlockName, BlockReference, Body, Bucket, BucketId, BucketName,
     BucketState, Completion, Document, Entry, Extended, Grant, Inline, KeyRights, Manifest, NeededBy, Object, Page,
-    PageRef, Part, PartRef, Row, Upload, UploadId, UploadState, VersionId, VersionedKey,
+    PageRef, Part, PartRef, Placement, Row, Upload, UploadId, UploadState, VersionId, VersionedKey,
 };
-use trellis_spec::stamp::Stamp;
+use trellis_spec::stamp::{Incarnation, Stamp};
 use trellis_spec::version::attempts::{Attempt, AttemptLog};
 use trellis_spec::version::lock::{Lock, Mode, Retention};
 use trellis_spec::version::{self, RowId, State, Version};
 
+use crate::cluster::item_keys::{item_key, placement_of};
+use crate::cluster::replica::items::sums::Sums;
+use crate::cluster::replica::items::tables::{StoredItem, StoredValue};
 use crate::cluster::replica::tallies::Tally;
 use crate::cluster::{decode, encode};
 
@@ -268,6 +272,37 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
     rows.into_iter().chain(keys).collect()
 }
 
+/// The rows and keys of format 9.
+fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
+    let dot = |number| Dot {
+        by: Incarnation(2),
+        number,
+    };
+    let entry = causal::Entry {
+        replaces: vec![dot(1)],
+        length: Some(5),
+        time_ms: 300,
+    };
+    let item = Item {
+        entries: [(dot(3), entry.clone())].into(),
+        early: [dot(1)].into(),
+    };
+    let stored = StoredItem {
+        item,
+        contents: vec![9],
+    };
+    let value: StoredValue = (entry, Some(Blob::from(&b"value"[..])));
+    let (key, gate) = (item_key(BUCKET, "p\0k", "sort"), Address::item_gate(BUCKET, 63));
+    let partition = |placement: Placement| placement.partition(layout).0;
+    vec![
+        ("row item".to_owned(), encode(&stored).to_vec()),
+        ("row item-value".to_owned(), kept(&value)),
+        ("row item-sums".to_owned(), kept(&Sums::of(&stored, 7))),
+        (format!("key item in {}", partition(placement_of(&key))), key),
+        (format!("key item-gate in {}", partition(gate.placement)), gate.key),
+    ]
+}
+
 #[test]
 fn what_was_written_is_written_so_for_ever() {
     let member = |node: u8| Member::storage([node; 32], [node; 16], format!("zone-{node}"), 1 << 40);
@@ -300,6 +335,7 @@ fn what_was_written_is_written_so_for_ever() {
         now.push((format!("key {name} in {partition}"), address.key));
     }
     now.extend(versioned(&layout));
+    now.extend(items(&layout));
     let now: Vec<String> = now
         .iter()
         .map(|(name, bytes)| format!("{name}: {}", hex(bytes)))

@@ -20,7 +20,7 @@ pub(crate) struct Sums {
 
 impl Sums {
     /// The contribution of one item, whose row has this digest.
-    pub(super) fn of(stored: &StoredItem, row_digest: u64) -> Self {
+    pub(crate) fn of(stored: &StoredItem, row_digest: u64) -> Self {
         let entries = &stored.item.entries;
         let lengths = entries.values().map(|entry| entry.length);
         let distinct: BTreeSet<(Option<u64>, &u64)> = lengths.zip(&stored.contents).collect();

@@ -80,7 +80,7 @@ impl Sites {
     }
 
     /// Waits until the newest layout of a node is the only active one at all nodes that are up.
-    pub(super) async fn until_moved(&self, simulation: &Simulation, at: usize) {
+    pub(crate) async fn until_moved(&self, simulation: &Simulation, at: usize) {
         let newest = self.sites[at].coordinator.layouts().now().newest();
         let is_moved = |site: &super::Site| {
             let known = site.coordinator.layouts().now();

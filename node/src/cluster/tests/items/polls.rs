@@ -1,0 +1,148 @@
+//! Polls of items and ranges.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_s3api::store::items::{ItemStore, KeyRange, PolledItem};
+
+use super::{INBOX, SECOND, Simulation, Sites, item_key, texts, write_of};
+
+const LONG: Duration = Duration::from_secs(600);
+
+impl Sites {
+    /// Starts to poll an item that exists, with the token of its current values.
+    async fn start_poll(&self, at: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
+        let token = self.read_item(at, sort).await.unwrap().token;
+        let (store, bucket, key) = (self.sites[at].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
+        async move { store.poll_item(&bucket, &key, &token, timeout).await.unwrap() }
+    }
+}
+
+#[track_caller]
+fn assert_changed(polled: &PolledItem, value: &str) {
+    assert!(
+        matches!(polled, PolledItem::Changed(item) if texts(item) == [value]),
+        "{polled:?}"
+    );
+}
+
+#[test]
+fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
+    Simulation::run(1, |simulation| async move {
+        let four = Sites::start(&simulation, 4, 3).await;
+        four.write_item(0, "k", None, Some("first")).await;
+        for at in [0, 3] {
+            let start = simulation.now();
+            let (polled, ()) = tokio::join!(four.start_poll(at, "k", 20 * SECOND).await, async {
+                simulation.sleep(SECOND).await;
+                four.write_item(1, "other", None, Some("x")).await;
+            });
+            assert_eq!(
+                (polled, (simulation.now() - start).as_secs()),
+                (PolledItem::Unchanged, 20)
+            );
+            let (polled, written_at) = tokio::join!(four.start_poll(at, "k", LONG).await, async {
+                simulation.sleep(100 * SECOND).await;
+                four.replace_item(1, "k", Some("next")).await;
+                simulation.now()
+            });
+            assert_changed(&polled, "next");
+            assert!(simulation.now() - written_at < SECOND / 5);
+        }
+    });
+}
+
+#[test]
+fn more_polls_can_wait_than_a_link_serves_requests() {
+    Simulation::run(2, |simulation| async move {
+        let four = Sites::start(&simulation, 4, 3).await;
+        four.write_item(0, "k", None, Some("first")).await;
+        let (token, key) = (four.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
+        let polls = (0..1_000).map(|_| four.sites[3].store.poll_item(&four.bucket, &key, &token, LONG));
+        let (polled, ()) = tokio::join!(join_all(polls), async {
+            simulation.sleep(10 * SECOND).await;
+            four.replace_item(3, "k", Some("next")).await;
+        });
+        polled
+            .into_iter()
+            .for_each(|polled| assert_changed(&polled.unwrap(), "next"));
+    });
+}
+
+#[test]
+fn a_poll_survives_the_restart_of_every_replica() {
+    Simulation::run(3, |simulation| async move {
+        let mut four = Sites::start(&simulation, 4, 3).await;
+        four.write_item(0, "k", None, Some("first")).await;
+        let poll = four.start_poll(3, "k", LONG).await;
+        let (polled, written_at) = tokio::join!(poll, async {
+            for at in 0..3 {
+                simulation.sleep(15 * SECOND).await;
+                four.restart(at, four.sites[at].left.rows.clone());
+            }
+            simulation.sleep(15 * SECOND).await;
+            four.replace_item(1, "k", Some("next")).await;
+            simulation.now()
+        });
+        assert_changed(&polled, "next");
+        assert!(simulation.now() - written_at < SECOND);
+    });
+}
+
+#[test]
+fn a_poll_follows_its_item_to_new_replicas() {
+    Simulation::run(4, |simulation| async move {
+        let seven = Sites::start(&simulation, 7, 3).await;
+        seven.write_item(0, "k", None, Some("first")).await;
+        let (polled, written_at) = tokio::join!(seven.start_poll(6, "k", LONG).await, async {
+            simulation.sleep(SECOND).await;
+            seven.change(0, &[4, 5, 6]).await;
+            seven.until_moved(&simulation, 0).await;
+            seven.replace_item(4, "k", Some("next")).await;
+            simulation.now()
+        });
+        assert_changed(&polled, "next");
+        assert!(simulation.now() - written_at < 5 * SECOND);
+    });
+}
+
+#[test]
+fn a_loop_of_range_polls_sees_every_write_in_its_range() {
+    Simulation::run(5, |simulation| async move {
+        let four = Sites::start(&simulation, 4, 3).await;
+        let range = KeyRange {
+            prefix: "in-".to_owned(),
+            ..KeyRange::default()
+        };
+        let poll = async |marker: Option<&str>| {
+            let polled = four.sites[3]
+                .store
+                .poll_range(&four.bucket, INBOX, &range, marker, 5 * SECOND);
+            polled.await.unwrap()
+        };
+        let first = poll(None).await.unwrap();
+        assert_eq!(first.items, []);
+        let writers = (0..3).map(async |at| {
+            for number in 0..30 {
+                let keys = ["in", "out"].map(|side| item_key(INBOX, &format!("{side}-{at}-{number}")));
+                let writes = keys.map(|key| write_of(key, None, Some("x")));
+                four.write_items(at, writes.to_vec()).await.unwrap();
+                simulation.sleep(simulation.draw_duration(SECOND / 20)).await;
+            }
+        });
+        let reader = async {
+            let (mut seen, mut marker) = (BTreeSet::new(), first.marker);
+            while let Some(changes) = poll(Some(&marker)).await {
+                seen.extend(changes.items.into_iter().map(|(key, _)| key));
+                marker = changes.marker;
+            }
+            (seen, marker)
+        };
+        let ((seen, marker), _) = tokio::join!(reader, join_all(writers));
+        assert!(seen.len() == 90 && seen.iter().all(|key| range.contains(key)));
+        four.replace_item(0, "in-1-7", None).await;
+        let changes = poll(Some(&marker)).await.unwrap().items;
+        assert!(matches!(&changes[..], [(key, item)] if key == "in-1-7" && !item.is_live()));
+    });
+}
