@@ -129,7 +129,7 @@ fn losses(report: &ForceReport) -> String {
         return String::new();
     };
     let mut buckets: Vec<&BucketLoss> = losses.buckets.iter().collect();
-    buckets.sort_by_key(|bucket| Reverse((bucket.objects, bucket.lost_percent)));
+    buckets.sort_by_key(|bucket| Reverse((bucket.items.max(Some(bucket.objects)), bucket.lost_percent)));
     let row = |bucket: &&BucketLoss| [bucket.name.clone(), bucket_loses(bucket)];
     let mut lines = vec![format!("\n\n{}", names_and_keys(losses.names_and_keys))];
     if !buckets.is_empty() {
@@ -178,6 +178,20 @@ fn names_and_keys(fate: Fate) -> &'static str {
 }
 
 fn bucket_loses(bucket: &BucketLoss) -> String {
+    let items = match bucket.items {
+        None | Some(Fate::Kept) => return objects_lost(bucket),
+        Some(Fate::NewestInDoubt) => "the latest writes of its K2V items may be lost",
+        Some(Fate::Unknown | Fate::SomeLost) => "loses the K2V items of some partition keys",
+        Some(Fate::Lost) => "loses ALL of its K2V items",
+    };
+    match bucket.objects {
+        Fate::Kept => format!("loses no objects; {items}"),
+        Fate::Lost => format!("loses ALL of its objects; {items}"),
+        Fate::NewestInDoubt | Fate::Unknown | Fate::SomeLost => format!("{}; {items}", objects_lost(bucket)),
+    }
+}
+
+fn objects_lost(bucket: &BucketLoss) -> String {
     match (bucket.objects, bucket.lost_percent) {
         (Fate::Kept, _) => "loses nothing".to_owned(),
         (Fate::NewestInDoubt, _) => "stays readable; the latest writes may be lost or reverted".to_owned(),

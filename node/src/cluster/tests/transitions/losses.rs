@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_spec::layout::{Epoch, Forced};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::Placement;
@@ -51,6 +52,14 @@ fn what_each_bucket_loses_is_what_can_not_be_read_any_more() {
             }
         }
 
+        let (partition, sort) = ("inbox".to_owned(), "k".to_owned());
+        let item = ItemWrite {
+            key: ItemKey { partition, sort },
+            token: None,
+            value: Some(Bytes::new()),
+        };
+        sites.sites[0].store.write_items(&buckets[0], vec![item]).await.unwrap();
+
         let layout = sites.world.layout.clone();
         let owner = layout.replicas(Placement::System.partition(&layout))[0];
         let system = sites.sites.iter().position(|site| site.member.id == owner).unwrap();
@@ -77,6 +86,7 @@ fn what_each_bucket_loses_is_what_can_not_be_read_any_more() {
                 _ => Fate::SomeLost,
             };
             assert_eq!(loss.objects, expected);
+            assert_eq!(loss.items, (bucket.id == buckets[0].id).then_some(Fate::SomeLost));
             fates.insert(expected);
             indexed_elsewhere += u64::from(unread < OBJECTS);
         }

@@ -12,10 +12,13 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use trellis_spec::layout::{Forced, Layout, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::row::{Body, BucketId, BucketState, Object, Placement, Row, RowKey, bucket_of, successor};
+use trellis_spec::row::{
+    Body, BucketId, BucketState, ITEM_SHARDS, Object, Placement, Row, RowKey, bucket_of, successor,
+};
 
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::transition::remains::{holders, scan_remains};
+use crate::cluster::wire::has_items;
 use crate::env::Boxed;
 
 /// How long all rows may be looked at. What was not looked at then is not known.
@@ -53,6 +56,9 @@ pub struct BucketLoss {
     pub objects: Fate,
     /// The estimated percentage of objects that are lost, or null if it is unknown.
     pub lost_percent: Option<u8>,
+    /// The outcome for the K2V items in the bucket, or null if it has never had any.
+    #[serde(default)]
+    pub items: Option<Fate>,
 }
 
 /// The effect of a forced layout on a set of data.
@@ -123,8 +129,8 @@ pub async fn losses(coordinator: &Coordinator, newest: &Layout, forced: &Forced,
     }
 }
 
-/// A bucket, and the shards of its index.
-type Index = (BucketId, u16);
+/// A bucket, the number of shards of its index, and whether it has K2V items.
+type Index = (BucketId, u16, bool);
 
 impl Look<'_> {
     /// What becomes of the rows of a partition.
@@ -191,14 +197,15 @@ impl Look<'_> {
         .await?;
         self.rows(system, b"b", |_, row| {
             if let Some(bucket) = row.bucket() {
-                buckets.insert(bucket.id, (bucket.shards, bucket.state == BucketState::Deleted));
+                let index = (bucket.id, bucket.shards, has_items(row));
+                buckets.insert(bucket.id, (index, bucket.state == BucketState::Deleted));
             }
             Next::Row
         })
         .await?;
         let indexed = names.into_iter().filter_map(|(name, id)| match buckets.get(&id) {
             Some((_, true)) => None,
-            Some((shards, false)) => Some((name, Some((id, *shards)))),
+            Some((index, false)) => Some((name, Some(*index))),
             None => Some((name, None)),
         });
         Some(indexed.collect())
@@ -216,12 +223,23 @@ impl Look<'_> {
                 name,
                 objects,
                 lost_percent,
+                items: index.and_then(|(id, _, has_items)| has_items.then(|| self.items(id))),
             }
         })
     }
 
+    /// The outcome for the shards of a bucket's K2V items.
+    fn items(&self, bucket: BucketId) -> Fate {
+        let shards = (0..ITEM_SHARDS).map(|shard| self.fate(Placement::Items(bucket, shard).partition(self.newest)));
+        let fates: BTreeSet<Fate> = shards.collect();
+        match fates.last() {
+            Some(Fate::Lost) if fates.len() > 1 => Fate::SomeLost,
+            worst => worst.copied().unwrap_or(Fate::Kept),
+        }
+    }
+
     async fn bucket(&self, index: Option<Index>) -> (Fate, Option<u8>) {
-        let Some((id, shards)) = index else {
+        let Some((id, shards, _)) = index else {
             return (Fate::Lost, Some(100));
         };
         let (mut worst, mut lost, mut is_known) = (Fate::Kept, 0, true);
