@@ -9,14 +9,14 @@ use trellis_spec::causal::{ItemChange, ItemRows, Offer, Request, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
 
-use super::sums::Sums;
+use super::sums::{Sums, digest};
 use super::tables::Loaded;
 use super::writer::{ItemWriter, sums_row};
 use crate::cluster::common::item_keys::{bucket_prefix_of, partition_prefix_of};
 use crate::cluster::common::keyspace::{CellsError, PREFIX_BYTES};
 use crate::cluster::replica::Replica;
 use crate::cluster::replica::fencing::{Refused, RequestContext};
-use crate::cluster::wire::decode;
+use crate::cluster::wire::{decode, encode};
 use crate::env::seeded::NodeRules;
 use crate::storage::{Batch, Change, Room};
 use crate::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
@@ -121,7 +121,15 @@ impl ItemWriter<'_> {
             if loaded.digest().is_none() {
                 audited.incomplete.push(key.clone());
             }
-            for (table, prefix, share) in loaded.sums.shares(key) {
+            let mut sums = loaded.sums;
+            // Otherwise a replica that never received a lost value could have the same digest. It would then skip the pages
+            // of a sync, which report the loss, and take the value for replaced.
+            if !loaded.rows.lost().is_empty() {
+                sums.row_digest = sums
+                    .row_digest
+                    .wrapping_add(digest(&[key, &encode(&loaded.rows.lost())]));
+            }
+            for (table, prefix, share) in sums.shares(key) {
                 self.state.audit.add(table, prefix, share);
             }
         }

@@ -133,7 +133,8 @@ impl Replica {
                 if own.get(key).and_then(Loaded::digest) == Some(digest) {
                     own.remove(key);
                 } else {
-                    // The item has changed here since the request. The source still has it as it was.
+                    // The item has changed here since the request. The source still has it as it was. The snapshot has
+                    // no content, so its values are exported as lost, which leaves them as they are here.
                     page.rows.insert(key.clone(), earlier.rows.export::<NodeRules>());
                 }
             }

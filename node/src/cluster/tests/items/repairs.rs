@@ -202,6 +202,29 @@ fn a_new_owner_does_not_take_a_lost_item_row_for_a_deletion() {
 }
 
 #[test]
+fn a_value_that_one_replica_lost_and_another_missed_survives_on_the_third() {
+    Simulation::run(9, |simulation| async move {
+        let mut three = Sites::three(&simulation).await;
+        three.write_item(0, "other", None, Some("x")).await;
+        simulation.sleep(SECOND).await;
+        three.sites[2].node.crash();
+        three.write_item(0, "k", None, Some("kept")).await;
+        simulation.sleep(5 * SECOND).await;
+        three.sites[1].node.crash();
+        three.damage_first_row(0, ITEMS, corrupt());
+        three.damage_first_row(0, ITEM_VALUES, corrupt());
+        simulation.sleep(REPAIR).await;
+        // The replica that missed the value syncs from the damaged one, without any read of the item.
+        three.restart(2, three.sites[2].left.rows.clone());
+        simulation.sleep(3 * REPAIR).await;
+        three.restart(1, three.sites[1].left.rows.clone());
+        simulation.sleep(3 * REPAIR).await;
+        assert!((0..3).all(|at| three.physical_rows(at, ITEMS).len() == 2));
+        assert_eq!(texts(&three.read_item(2, "k").await.unwrap()), ["kept"]);
+    });
+}
+
+#[test]
 fn a_single_node_rebuilds_an_item_row_and_lets_a_corrupt_value_be_replaced() {
     Simulation::run(6, |simulation| async move {
         let one = Sites::start(&simulation, 1, 1).await;
