@@ -48,16 +48,24 @@ impl Replica {
         request: &Request<Object>,
     ) -> Result<Answer, Refused> {
         let gate_key = Address::gate(key.bucket, key.shard).key;
-        self.adopt_gate(at, &gate_key, carried).await?;
         let is_read = matches!(request, Request::Scan(_) | Request::Row(_, RowRequest::Read(_)));
         if !is_read {
             self.cells.ready().await?;
         }
-        let (answer, position) = {
+        // The gate is usually up to date, and is then read only once.
+        let mut is_outdated = false;
+        let (answer, position) = loop {
+            if is_outdated {
+                Box::pin(self.adopt_gate(at, &gate_key, carried)).await?;
+            }
             let _shared = is_read.then(|| self.cells.share(at.partition));
             let mut writer = (!is_read).then(|| self.cells.lock(at.partition));
             let epoch = PartitionEpoch::of(&self.enter(at)?);
             let gate = self.gate(epoch, Some(&gate_key))?;
+            if !is_outdated && gate.value.adopted::<NodeRules>(carried).is_some() {
+                is_outdated = true;
+                continue;
+            }
             let served = match request {
                 _ if !gate.value.gate.is_versioned() => return Ok(Answer::Failed),
                 Request::Scan(window) => self.scan_key(epoch, key, *window)?,
@@ -71,7 +79,7 @@ impl Replica {
             };
             let (response, written_at) = (served.value, served.written_at.max(gate.written_at));
             let gate = gate.value.gate;
-            (Answer::Key { response, gate }, written_at)
+            break (Answer::Key { response, gate }, written_at);
         };
         self.durable(position).await?;
         Ok(answer)
