@@ -1,35 +1,67 @@
-//! Pages that were read and checked lately.
+//! Pages that were recently read and verified.
 //!
-//! Each page has one place, and takes it from what was there. That is enough: the kernel has a cache behind this one.
+//! Each page belongs to one small set, in which it replaces the least recently used page. With a single place per page, pages
+//! would evict each other long before the cache was full, and every miss decompresses a page.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::page::Page;
 
-const PLACES_MAX: u64 = 1 << 20;
+const PAGES_MAX: u64 = 1 << 20;
+const SET_PAGES: usize = 4;
 
 /// The number of a table, and the checksum and offset of a page in it.
 pub(super) type PageId = (u64, u32, u32);
 
-pub(super) struct Cache(Vec<Mutex<Option<(PageId, Page)>>>);
+/// The most recently used page comes first.
+type Set = [Option<(PageId, Page)>; SET_PAGES];
+
+pub(super) struct Cache(Vec<Mutex<Set>>);
 
 impl Cache {
+    /// A cache without a whole set keeps nothing.
     pub(super) fn new(pages: u64) -> Self {
-        Self((0..pages.clamp(1, PLACES_MAX)).map(|_| Mutex::default()).collect())
+        let sets = pages.min(PAGES_MAX) / SET_PAGES as u64;
+        Self((0..sets).map(|_| Mutex::default()).collect())
     }
 
     pub(super) fn get(&self, id: PageId) -> Option<Page> {
-        let place = self.place(id);
-        let (kept, page) = place.as_ref()?;
-        (*kept == id).then(|| page.clone())
+        let mut set = self.set(id)?;
+        let at = position(&set, id)?;
+        set[..=at].rotate_right(1);
+        set[0].as_ref().map(|(_, page)| page.clone())
     }
 
     pub(super) fn keep(&self, id: PageId, page: Page) {
-        *self.place(id) = Some((id, page));
+        let Some(mut set) = self.set(id) else { return };
+        let replaced = position(&set, id).unwrap_or(SET_PAGES - 1);
+        set[..=replaced].rotate_right(1);
+        set[0] = Some((id, page));
     }
 
-    fn place(&self, (_, sum, _): PageId) -> MutexGuard<'_, Option<(PageId, Page)>> {
-        let place = &self.0[sum as usize % self.0.len()];
-        place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn set(&self, (_, sum, _): PageId) -> Option<MutexGuard<'_, Set>> {
+        let set = &self.0[(sum as usize).checked_rem(self.0.len())?];
+        Some(set.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+fn position(set: &Set, id: PageId) -> Option<usize> {
+    set.iter()
+        .position(|kept| kept.as_ref().is_some_and(|(kept, _)| *kept == id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_replaces_the_least_recently_used_page_of_its_set() {
+        let cache = Cache::new(SET_PAGES as u64);
+        let keep = |table: u8| cache.keep((table.into(), 0, 0), Page(vec![table].into()));
+        let get = |table: u8| cache.get((table.into(), 0, 0)).map(|page| page.0[0]);
+        [1, 2, 3, 4, 4].into_iter().for_each(keep);
+        assert_eq!(get(1), Some(1));
+        keep(5);
+        assert_eq!([1, 2, 3, 4, 5].map(get), [Some(1), None, Some(3), Some(4), Some(5)]);
     }
 }
