@@ -1,7 +1,6 @@
 //! Reading the memtable and several runs together, in the order of their keys.
 
 use std::collections::btree_map::Range;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -109,7 +108,7 @@ impl<'a> Merged<'a> {
     pub(super) fn new(memtable: Option<&'a Memtable>, runs: &'a [Run], from: &[u8]) -> Result<Self, IndexError> {
         let mut cursors: Vec<(Box<dyn Cursor>, usize)> = Vec::with_capacity(runs.len() + 1);
         if let Some(memtable) = memtable {
-            let mut rest = memtable.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+            let mut rest = memtable.slots_from(from);
             if let Some(now) = rest.next() {
                 cursors.push((Box::new(InMemory { now, rest }), 0));
             }

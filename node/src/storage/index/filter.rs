@@ -19,6 +19,12 @@ impl Hashed {
         self.bits(filter.len()).all(|(byte, bit)| filter[byte] & bit != 0)
     }
 
+    pub(super) fn add_to(self, filter: &mut [u8]) {
+        for (byte, bit) in self.bits(filter.len()) {
+            filter[byte] |= bit;
+        }
+    }
+
     fn bits(self, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
         let mut state = u64::from(self.0);
         (0..PROBES).map(move |_| {
@@ -33,8 +39,6 @@ impl Hashed {
 pub(super) fn filter<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<u8> {
     let bytes = (keys.len() * BITS_PER_KEY).div_ceil(8);
     let mut filter = vec![0; bytes];
-    for (byte, bit) in keys.flat_map(|key| Hashed::of(key).bits(bytes)) {
-        filter[byte] |= bit;
-    }
+    keys.for_each(|key| Hashed::of(key).add_to(&mut filter));
     filter
 }

@@ -95,7 +95,7 @@ impl Index {
     /// Forgets everything, on disk too.
     pub(crate) fn clear(&self) -> io::Result<()> {
         *self.manifest() = None;
-        *self.layers_mut() = Layers::default();
+        *self.layers_mut() = Layers::new(self.sizes);
         let (files, folder) = (&self.folder.files, &self.folder.path);
         for name in files.list(folder)? {
             files.remove(&folder.join(name))?;

@@ -12,6 +12,7 @@ mod cursor;
 mod entry;
 mod filter;
 mod manifest;
+mod memtable;
 mod merge;
 mod page;
 mod run;
@@ -33,12 +34,11 @@ pub(crate) use entry::Entry;
 use entry::Slot;
 use filter::Hashed;
 pub(crate) use manifest::Checkpoint;
+use memtable::Memtable;
 use run::{Run, RunWriter};
 use scan::Gaps;
 use table::Folder;
 
-/// Memory that a slot takes in the memtable, beside its key and its bytes.
-const SLOT_OVERHEAD_BYTES: usize = 112;
 /// A memtable that waits for room on the disk does not grow beyond this; only a rebuild gets so far.
 const MEMTABLE_MAX_BYTES: u64 = 128 << 20;
 
@@ -75,16 +75,21 @@ pub(crate) struct Index {
     next_table: AtomicU64,
 }
 
-/// Keys and their slots.
-type Memtable = BTreeMap<Vec<u8>, Bytes>;
-
-#[derive(Default)]
 struct Layers {
     memtable: Memtable,
-    memtable_bytes: usize,
     /// The oldest first.
     runs: Arc<[Run]>,
     gaps: Gaps,
+}
+
+impl Layers {
+    fn new(sizes: IndexSizes) -> Self {
+        Layers {
+            memtable: Memtable::new(sizes.memtable_bytes),
+            runs: Arc::default(),
+            gaps: Gaps::default(),
+        }
+    }
 }
 
 impl Index {
@@ -97,7 +102,7 @@ impl Index {
                 cache: Cache::new(sizes.cache_bytes / sizes.page_bytes as u64),
             }),
             sizes,
-            layers: RwLock::new(Layers::default()),
+            layers: RwLock::new(Layers::new(sizes)),
             manifest: Mutex::new(None),
             next_table: AtomicU64::new(1),
         };
@@ -106,19 +111,18 @@ impl Index {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Entry>, IndexError> {
-        Ok(self.find(key)?.0)
+        Ok(self.find(key, Hashed::of(key))?.0)
     }
 
     /// The entry of a key, and whether the runs alone have one.
-    fn find(&self, key: &[u8]) -> Result<(Option<Entry>, bool), IndexError> {
+    fn find(&self, key: &[u8], hashed: Hashed) -> Result<(Option<Entry>, bool), IndexError> {
         let runs = {
             let layers = self.layers();
-            if let Some(slot) = layers.memtable.get(key) {
+            if let Some(slot) = layers.memtable.get(key, hashed) {
                 return Ok((Slot::decode(slot)?, Slot(slot).hides()));
             }
             layers.runs.clone()
         };
-        let hashed = Hashed::of(key);
         for run in runs.iter().rev() {
             if let Some(slot) = run.get(key, hashed)? {
                 return Ok((Slot::decode(&slot)?, Slot(&slot).is_live()));
@@ -129,27 +133,19 @@ impl Index {
 
     /// Sets or removes; returns what was there.
     pub(crate) fn set(&self, key: &[u8], entry: Option<&Entry>) -> Result<Option<Entry>, IndexError> {
-        let (old, hides) = self.find(key)?;
+        let hashed = Hashed::of(key);
+        let (old, hides) = self.find(key, hashed)?;
         let slot = (entry.is_some() || hides).then(|| Bytes::from(Slot::encode(entry, hides)));
-        let bytes = |slot: &Option<Bytes>| {
-            slot.as_ref()
-                .map_or(0, |slot| key.len() + slot.len() + SLOT_OVERHEAD_BYTES)
-        };
         let mut layers = self.layers_mut();
         if entry.is_some() {
             layers.gaps.fill(key);
         }
-        layers.memtable_bytes += bytes(&slot);
-        let replaced = match slot {
-            Some(slot) => layers.memtable.insert(key.to_vec(), slot),
-            None => layers.memtable.remove(key),
-        };
-        layers.memtable_bytes -= bytes(&replaced);
+        layers.memtable.set(key, hashed, slot);
         Ok(old)
     }
 
     pub(crate) fn is_memtable_full(&self) -> bool {
-        self.layers().memtable_bytes as u64 >= self.sizes.memtable_bytes
+        self.layers().memtable.bytes() >= self.sizes.memtable_bytes
     }
 
     pub(crate) fn last_checkpoint(&self) -> Option<Checkpoint> {
@@ -165,14 +161,14 @@ impl Index {
     /// lost: the next start reads more of the log.
     pub(crate) fn checkpoint(&self, checkpoint: Checkpoint) -> Result<bool, IndexError> {
         let free = self.folder.files.free_bytes(&self.folder.path)?;
-        let bytes = self.layers().memtable_bytes as u64;
+        let bytes = self.layers().memtable.bytes();
         let may_wait = bytes < MEMTABLE_MAX_BYTES;
         if may_wait && free < self.sizes.least_free_bytes + bytes {
             return Ok(false);
         }
         let added = self.add_run(checkpoint, |writer| {
             let layers = self.layers();
-            let mut slots = layers.memtable.iter();
+            let mut slots = layers.memtable.slots_from(&[]);
             Ok(slots.try_for_each(|(key, slot)| writer.add(key, Slot(slot)))?)
         });
         if may_wait {
@@ -216,9 +212,10 @@ impl Index {
         self.write_manifest(Some(&checkpoint), &runs)?;
         writer.keep();
         *manifest = Some(checkpoint);
+        let empty = Memtable::new(self.sizes.memtable_bytes);
         let mut layers = self.layers_mut();
-        (layers.runs, layers.memtable_bytes) = (runs.into(), 0);
-        let written = std::mem::take(&mut layers.memtable);
+        layers.runs = runs.into();
+        let written = std::mem::replace(&mut layers.memtable, empty);
         // Readers need not wait until its memory is freed.
         drop(layers);
         drop(written);
