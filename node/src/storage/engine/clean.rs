@@ -63,9 +63,9 @@ pub(super) type Candidate = (Bytes, Change, LogPosition);
 impl Engine {
     /// Makes room whenever there is some to make, as long as the store is open.
     pub(crate) fn keep_cleaning(&self) {
-        let mut seen = self.settled();
+        let mut seen = (self.settled(), self.index.merge_budget());
         while self.clean_step() == Step::Worked || self.await_clean(seen) {
-            seen = self.settled();
+            seen = (self.settled(), self.index.merge_budget());
         }
     }
 
@@ -270,10 +270,10 @@ impl Engine {
         Ok(Some(Cleaning::Resting))
     }
 
-    /// Waits until more is settled than `seen`: cleaning waits for nothing else. Says whether there may be more to do.
-    fn await_clean(&self, seen: Position) -> bool {
+    /// Waits until the settled position or the merge budget differs from `seen`. Returns whether there may be more to do.
+    fn await_clean(&self, seen: (Position, u64)) -> bool {
         let mut table = locked(&self.table);
-        while table.state == State::Open && table.dirty.settled() == seen {
+        while table.state == State::Open && (table.dirty.settled(), self.index.merge_budget()) == seen {
             table = self.to_clean.wait(table).unwrap_or_else(PoisonError::into_inner);
         }
         table.state == State::Open

@@ -207,8 +207,14 @@ impl Engine {
     fn snapshot(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Row)>>, RowsError> {
         let still = self.gate.read().unwrap_or_else(PoisonError::into_inner);
         let dirty = self.open_table()?.dirty.range(from, to, limit);
+        let budget = self.index.merge_budget();
         let settled = self.with_index(|index| index.range(from, to, limit.saturating_add(dirty.len())))?;
         drop(still);
+        if self.index.merge_budget() != budget {
+            // With the lock, the cleaner cannot be between its check and its wait.
+            let _table = locked(&self.table);
+            self.to_clean.notify_one();
+        }
         let settled = settled
             .into_iter()
             .map(|(key, entry)| (key, Row::Settled(entry)))

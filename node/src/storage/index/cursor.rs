@@ -145,9 +145,10 @@ impl<'a> Merged<'a> {
         is_alone.then_some(table)
     }
 
-    /// Goes from that key to the next.
-    pub(super) fn advance(&mut self) -> Result<(), IndexError> {
-        for at in (0..self.sources()).rev() {
+    /// Goes from that key to the next. Returns the number of its stale slots, which the newest one hides.
+    pub(super) fn advance(&mut self) -> Result<usize, IndexError> {
+        let sources = self.sources();
+        for at in (0..sources).rev() {
             if !self.0[at].0.advance()? {
                 self.0.remove(at);
                 continue;
@@ -158,7 +159,7 @@ impl<'a> Merged<'a> {
                 .count();
             self.0[at..=at + passed].rotate_left(1);
         }
-        Ok(())
+        Ok(sources - 1)
     }
 
     /// How many sources have that key.

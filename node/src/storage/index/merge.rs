@@ -3,8 +3,13 @@
 //! A merge puts a new run before its inputs, and moves their keys there from the lowest on, some tables in each step. After every
 //! step the manifest is written and used-up tables are removed. So a merge takes little room however large it is, lets smaller
 //! ones go first, and goes on after a restart.
+//!
+//! A key that is overwritten often, such as the current row of a versioned key, has a stale slot in almost every run, and a scan
+//! reads all of them. Runs are therefore also merged once scans have read as many stale slots as the merge would copy. Each
+//! checkpoint resets that count, so that scans cause little extra merging while many writes arrive.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::cursor::{Merged, after};
 use super::entry::Slot;
@@ -21,6 +26,8 @@ const GARBAGE_RATIO: u64 = 3;
 /// Tables that a step writes, where there is room for them, and keys that it passes.
 const STEP_TABLES: u64 = 4;
 const STEP_KEYS: usize = 1 << 20;
+/// Stale reads count in multiples of this number, so that scans rarely wake the thread that merges.
+const STALE_READS_STEP: u64 = 4096;
 
 /// The runs that a step works on: its output and `inputs` runs behind it.
 #[derive(Clone, Copy)]
@@ -48,6 +55,11 @@ impl Index {
         unless_full(self.step(&runs, merge, tables))
     }
 
+    /// The number of slots that a merge may copy for the benefit of scans. When it changes, a merge may be due.
+    pub(crate) fn merge_budget(&self) -> u64 {
+        self.stale_reads.load(Ordering::Relaxed) / STALE_READS_STEP * STALE_READS_STEP
+    }
+
     fn choose(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
         let begun = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
             output,
@@ -55,11 +67,13 @@ impl Index {
             is_new: false,
         });
         let mut oldest = None;
-        let mut newer = 0;
+        let (mut newer, mut slots, budget) = (0, 0, self.merge_budget());
         for at in (begun.map_or(0, |begun| begun.output + begun.inputs + 1)..runs.len()).rev() {
             // A small run costs a reader as much as a larger one.
             let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
-            if newer >= NEWER_RATIO * bytes && spare_bytes > 0 {
+            slots += runs[at].slots();
+            let helps_scans = at + 1 < runs.len() && slots <= budget;
+            if (newer >= NEWER_RATIO * bytes || helps_scans) && spare_bytes > 0 {
                 oldest = Some(at);
             }
             newer += bytes;

@@ -22,7 +22,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -73,6 +73,8 @@ pub(crate) struct Index {
     /// What the manifest says. Held while it and the runs are replaced, and taken before `layers`.
     manifest: Mutex<Option<Checkpoint>>,
     next_table: AtomicU64,
+    /// The number of stale slots that scans have read since the last checkpoint.
+    stale_reads: AtomicU64,
 }
 
 struct Layers {
@@ -105,6 +107,7 @@ impl Index {
             layers: RwLock::new(Layers::new(sizes)),
             manifest: Mutex::new(None),
             next_table: AtomicU64::new(1),
+            stale_reads: AtomicU64::new(0),
         };
         index.restore()?;
         Ok(index)
@@ -212,6 +215,7 @@ impl Index {
         self.write_manifest(Some(&checkpoint), &runs)?;
         writer.keep();
         *manifest = Some(checkpoint);
+        self.stale_reads.store(0, Ordering::Relaxed);
         let empty = Memtable::new(self.sizes.memtable_bytes);
         let mut layers = self.layers_mut();
         layers.runs = runs.into();

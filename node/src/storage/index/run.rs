@@ -55,6 +55,10 @@ impl Run {
     pub(super) fn bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.bytes()).sum()
     }
+
+    pub(super) fn slots(&self) -> u64 {
+        self.tables.iter().map(|table| table.summary.slots).sum()
+    }
 }
 
 /// Writes tables of keys in rising order. They are removed when it is dropped, unless they were kept.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -68,6 +69,7 @@ impl Index {
         let mut cursor = layers.seek(from)?;
         // All rows lie in one piece of memory: one for each would cost more than finding them.
         let (mut bytes, mut bounds, mut passed) = (Vec::new(), Vec::new(), 0);
+        let mut stale = 0;
         while let Some((key, slot)) = cursor.now().filter(|(key, _)| *key < to && bounds.len() < limit) {
             if slot.is_live() {
                 let begin = bytes.len();
@@ -81,8 +83,9 @@ impl Index {
                 layers.skip_gap(key.to_vec(), &mut cursor, to)?;
                 continue;
             }
-            cursor.advance()?;
+            stale += cursor.advance()?;
         }
+        self.stale_reads.fetch_add(stale as u64, Ordering::Relaxed);
         let (bytes, mut rows) = (Bytes::from(bytes), Vec::with_capacity(bounds.len()));
         for [key, slot, end] in bounds {
             let entry = Slot::decode(&bytes.slice(slot..end))?;

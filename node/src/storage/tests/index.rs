@@ -167,6 +167,23 @@ fn rising_keys_are_not_written_again() {
 }
 
 #[test]
+fn runs_are_merged_once_scans_have_read_enough_stale_slots() {
+    let index = open(&SimDisk::new());
+    add_run(&index, 0..3000, Some(&entry(19)));
+    add_run(&index, 0..1000, Some(&entry(18)));
+    let before = all(&index);
+    assert!(!index.merge_step().unwrap(), "one scan does not justify a merge");
+    (0..4).for_each(|_| drop(all(&index)));
+    assert!(index.merge_step().unwrap());
+    while index.merge_step().unwrap() {}
+    let budget = index.merge_budget();
+    (0..5).for_each(|_| assert_eq!(all(&index), before));
+    assert_eq!(index.merge_budget(), budget, "no stale slots are left");
+    checkpoint(&index);
+    assert_eq!(index.merge_budget(), 0);
+}
+
+#[test]
 fn what_was_removed_is_passed_over_once() {
     let disk = SimDisk::new();
     let index = open(&disk);
