@@ -17,6 +17,7 @@ const EVENTS: &[&str] = &[
     "k2v: an item poll timed out",
     "k2v: a range poll returned changes",
     "k2v: a range poll timed out",
+    "k2v: polls that outlasted the faults were woken",
     "k2v: the index matched the items",
     "k2v: all tombstones were purged",
     "k2v: the replicas converged",
@@ -26,8 +27,8 @@ const EVENTS: &[&str] = &[
     "a node crashed",
 ];
 
-fn short_run(seed: u64, sabotage: Sabotage) -> Run {
-    let mut setup = Setup::k2v(seed, 3);
+fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> Run {
+    let mut setup = Setup::k2v(seed, nodes);
     (setup.sabotage, setup.scale.safety_max_s) = (sabotage, 6);
     run(setup)
 }
@@ -37,7 +38,7 @@ fn items_satisfy_their_claims_under_faults() {
     let tally = Tally::default();
     let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
-        let run = short_run(seed, Sabotage::None);
+        let run = short_run(seed, 3, Sabotage::None);
         assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
         tally.add_all(&run.tally);
     }
@@ -46,6 +47,6 @@ fn items_satisfy_their_claims_under_faults() {
 
 #[test]
 fn writes_that_were_acknowledged_before_they_were_durable_are_detected() {
-    let mut faults = SEEDS.flat_map(|seed| short_run(seed, Sabotage::EagerWrites).faults);
+    let mut faults = SEEDS.flat_map(|seed| short_run(seed, 1, Sabotage::EagerWrites).faults);
     assert!(faults.any(|fault| fault.starts_with("LostWrite")));
 }

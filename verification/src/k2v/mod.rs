@@ -6,6 +6,7 @@ pub(crate) mod http;
 mod log;
 mod recovery;
 mod session;
+mod waiting;
 
 use std::time::Duration;
 

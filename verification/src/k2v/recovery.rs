@@ -12,7 +12,7 @@ use crate::history::items::View;
 
 /// How long a check is retried. Nodes need time to notice that a peer is back or gone.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Makes it likely that the polls are waiting when the write arrives. They must return in either case.
 const POLL_HEAD_START: Duration = Duration::from_millis(200);
@@ -125,12 +125,12 @@ impl<B: Backend> Session<'_, B> {
         Ok(())
     }
 
-    async fn insert(&self, key: &ItemKey) -> Result<(), Failure> {
+    pub(super) async fn insert(&self, key: &ItemKey) -> Result<(), Failure> {
         let (key, token, is_delete) = (key.clone(), None, false);
         self.write(vec![Change { key, token, is_delete }]).await
     }
 
-    async fn retry<T>(&self, what: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> Option<T> {
+    pub(super) async fn retry<T>(&self, what: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> Option<T> {
         let deadline = self.backend.now() + nanos(RETRY_TIMEOUT);
         loop {
             match attempt().await {

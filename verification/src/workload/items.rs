@@ -52,6 +52,11 @@ impl Items {
         run_clients(&self.session(None), self.plan).await;
     }
 
+    /// Keeps polls waiting until `faults` has ended, and checks that they can still be woken.
+    pub(super) async fn with_waiting_polls<T>(&self, faults: impl Future<Output = T>) -> T {
+        self.session(None).with_waiting_polls(faults).await
+    }
+
     /// Checks the items, the index and the polls after the faults have ended.
     pub(super) async fn verify(&self) {
         self.session(None).verify().await;

@@ -96,7 +96,11 @@ impl Scene {
         }
         let clients = async { tokio::join!(self.work.run(&target), OptionFuture::from(items.map(Items::run))).0 };
         let work = operated(operator, clients);
-        let ((outcome, changes), done) = nemesis::during(&mut cluster, &self.schedule, work).await?;
+        let faults = nemesis::during(&mut cluster, &self.schedule, work);
+        let ((outcome, changes), done) = match items {
+            Some(items) => items.with_waiting_polls(faults).await?,
+            None => faults.await?,
+        };
         let mut outcome = outcome?;
         outcome.add(&done.to_string());
         outcome.faults.extend(done.faults);

@@ -49,13 +49,16 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
         seed: simulation.draw(u64::MAX),
     };
     let until = simulation.now() + shape.safety;
-    tokio::join!(
-        k2v::run_clients(&clients, plan),
-        deletion::race_repeatedly(&world, until),
-        harm::go_on(world.clone(), until),
-    );
-    harm::end(&world).await;
-    relayout::settle(&world).await;
+    let faults = async {
+        tokio::join!(
+            k2v::run_clients(&clients, plan),
+            deletion::race_repeatedly(&world, until),
+            harm::go_on(world.clone(), until),
+        );
+        harm::end(&world).await;
+        relayout::settle(&world).await;
+    };
+    verifier.with_waiting_polls(faults).await;
 
     // Reads repair replicas, so anti-entropy must finish before the first one.
     wholeness::prove(&world).await;

@@ -1,0 +1,76 @@
+//! Polls that wait while faults are injected, and must still notice a write afterwards (K4).
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_s3api::store::items::{ItemKey, KeyRange};
+
+use super::recovery::RETRY_DELAY;
+use super::session::Subscription;
+use super::{Backend, SORT_KEYS, Session, item_key};
+
+/// The number of items. Each has an item poll and a range poll.
+const ITEMS: usize = 3;
+/// The longest that the API allows.
+const POLL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a poll may take to return after the write was acknowledged.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl<B: Backend> Session<'_, B> {
+    /// Polls idle items until `faults` has ended, and then checks that a write to each item ends its polls.
+    pub(crate) async fn with_waiting_polls<T>(&self, faults: impl Future<Output = T>) -> T {
+        let key = |number| item_key(&format!("waiting/{number}"), SORT_KEYS[0]);
+        let (keys, is_over): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));
+        let polls = keys.iter().map(async |key| {
+            tokio::join!(
+                self.keep_polling_item(key, &is_over),
+                self.keep_polling_range(key, &is_over)
+            );
+        });
+        let (written, is_written) = tokio::sync::oneshot::channel();
+        let write = async {
+            let result = faults.await;
+            is_over.set(true);
+            for key in &keys {
+                self.retry("a write to a polled item", async || self.insert(key).await)
+                    .await;
+            }
+            // The polls may all have returned already.
+            let _ = written.send(());
+            result
+        };
+        let timeout = async {
+            let _ = is_written.await;
+            self.backend.sleep(WAKE_TIMEOUT).await;
+        };
+        let wait = async {
+            tokio::select! {
+                biased;
+                _ = join_all(polls) => self.log.count("k2v: polls that outlasted the faults were woken"),
+                () = timeout => self.report("a poll that waited during the faults missed a later write".to_owned()),
+            }
+        };
+        tokio::join!(write, wait).0
+    }
+
+    async fn keep_polling_item(&self, key: &ItemKey, is_over: &Cell<bool>) {
+        while !is_over.get() {
+            // Failures are expected, and the session has recorded them.
+            match self.read(key).await {
+                Ok(Some(token)) if !is_over.get() => drop(self.poll_item(key, &token, POLL_TIMEOUT).await),
+                Ok(None) => drop(self.insert(key).await),
+                Ok(Some(_)) | Err(_) => {}
+            }
+            self.backend.sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn keep_polling_range(&self, key: &ItemKey, is_over: &Cell<bool>) {
+        let mut subscription = Subscription::new(&key.partition, KeyRange::default());
+        while !is_over.get() {
+            drop(self.poll_range(&mut subscription, POLL_TIMEOUT).await);
+            self.backend.sleep(RETRY_DELAY).await;
+        }
+    }
+}
