@@ -71,7 +71,7 @@ impl Request {
     }
 
     /// A K2V request for a partition key, or for the bucket if the key is empty.
-    pub(crate) fn k2v(method: Method, bucket: &str, partition: &str) -> Self {
+    pub fn k2v(method: Method, bucket: &str, partition: &str) -> Self {
         Request {
             service: Service::K2v,
             ..Request::new(method, bucket, partition)

@@ -10,11 +10,13 @@ use std::time::Duration;
 use hyper::{Method, StatusCode};
 use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
 use trellis_verification::history::Condition;
-use trellis_verification::s3client::{Connection, Recorder, Request, Session, Target};
+use trellis_verification::s3client::{Connection, Endpoint, Recorder, Request, Session, Target};
 
 use super::program::trellis;
 
-const FORMATS: [&str; 6] = ["format-3", "format-4", "format-5", "format-6", "format-7", "format-8"];
+const FORMATS: [&str; 7] = [
+    "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-9",
+];
 /// What is in the bucket `kept`, and how long it is. `parts` was uploaded in two parts; `gone` was deleted. From
 /// format 5 on `small` is encrypted, and from format 6 on it has an annotation. In format 7 `empty` is encrypted too.
 const OBJECTS: [(&str, usize); 4] = [
@@ -47,6 +49,22 @@ async fn assert_versions_and_locks(target: &Target) {
         let response = response.await.unwrap();
         let body = String::from_utf8_lossy(&response.body);
         assert!(response.status == status && body.contains(text), "{request}: {body}");
+    }
+}
+
+/// In format 9, the partition key `inbox` has an item with two concurrent values, and one that was replaced.
+async fn assert_items(target: &Target, folder: &Path) {
+    let urls = std::fs::read_to_string(folder.join("k2v-endpoints.txt")).unwrap();
+    let mut connection = Connection::new(Endpoint::from_url(&urls).unwrap());
+    let get = |partition| Request::k2v(Method::GET, "kept", partition);
+    for (request, text) in [
+        (get("inbox").with_query("sort_key", "conflict"), r#"["b25l","dHdv"]"#),
+        (get("inbox").with_query("sort_key", "replaced"), r#"["bmV3"]"#),
+        (get(""), r#""entries":2,"conflicts":1,"values":3,"bytes":9"#),
+    ] {
+        let response = connection.exchange(&request, &target.credentials, Duration::from_secs(60));
+        let body = String::from_utf8(response.await.unwrap().body.to_vec()).unwrap();
+        assert!(body.contains(text), "{request}: {body}");
     }
 }
 
@@ -95,6 +113,9 @@ async fn folders_of_all_formats_open_whole_and_go_on() {
             );
             if format == "format-8" {
                 assert_versions_and_locks(cluster.target()).await;
+            }
+            if format == "format-9" {
+                assert_items(cluster.target(), &launch.folder).await;
             }
             cluster.kill(0).await.unwrap();
             cluster.start_again(0).unwrap();
