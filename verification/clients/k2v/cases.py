@@ -199,7 +199,6 @@ def malformed() -> Iterator[Case]:
         "repeated parameter": Request("GET", f"{ITEM}&sort_key=t"),
         "HEAD": Request("HEAD", ITEM),
         "PATCH": Request("PATCH", ITEM),
-        "invalid UTF-8": Request("GET", "/%FF?sort_key=s"),
         "negative limit": Request("GET", "?limit=-1"),
         "reverse=1": Request("GET", "?reverse=1"),
         "index outside its prefix": Request("GET", "?prefix=b&start=a"),
@@ -214,8 +213,9 @@ def malformed() -> Iterator[Case]:
     }.items():
         yield Case(name, request, 400)
     yield Case("read from a rejected batch", Request("GET", "/rejected?sort_key=a"), 404)
-    yield Case("malformed token", Request("PUT", ITEM, headers={TOKEN: "x"}), 400, "Tokens")
-    yield Case("malformed token in a batch", post("", [{"pk": "p", "sk": "s", "ct": "x"}]), 400, "Tokens")
+    yield Case("invalid UTF-8", Request("GET", "/%FF?sort_key=s"), 400, "Error codes")
+    yield Case("malformed token", Request("PUT", ITEM, headers={TOKEN: "x"}), 400, "Error codes")
+    yield Case("malformed token in a batch", post("", [{"pk": "p", "sk": "s", "ct": "x"}]), 400, "Error codes")
     yield Case("unknown field", post("?search", [{**search, "prefx": "a"}]), 400, "Unknown JSON fields")
     yield Case("empty keys in a batch", post("", [entry("", "", b"x")]), 400, "Empty keys")
     yield Case("longest key", Request("PUT", f"/long?sort_key={'k' * 1024}"), 204, "Sizes")
