@@ -114,8 +114,8 @@ async fn run(directory: &Path, command: Command) -> Result<()> {
         Command::Attach { title, file } => attach(&open()?, title, &file),
         Command::Extract { title, name, number } => extract(&open()?, &title, &name, number).await,
         Command::Delete { title } => delete(&open()?, &title),
-        Command::Sync => synchronise(&open()?, COMPACT_AT_ENTRIES).await.map(drop),
-        Command::Compact => synchronise(&open()?, 0).await.map(drop),
+        Command::Sync => synchronise(&open()?, COMPACT_AT_ENTRIES).await,
+        Command::Compact => synchronise(&open()?, 0).await,
         Command::Watch => watch(directory).await,
     }
 }
@@ -141,7 +141,7 @@ async fn join(directory: &Path, bucket: String) -> Result<()> {
     // Reject a wrong key before it is saved.
     Server::new(&account)?.checkpoints().await?;
     device.set_account(&account)?;
-    synchronise(&device, COMPACT_AT_ENTRIES).await.map(drop)
+    synchronise(&device, COMPACT_AT_ENTRIES).await
 }
 
 fn list(notes: &Notes) -> Result<()> {
@@ -216,12 +216,12 @@ fn delete(device: &Device, title: &str) -> Result<()> {
     device.record(Notes::operation(parts, None), None)
 }
 
-/// Sends and receives all changes, and compacts a log of at least `compact_at` entries. Returns the marker for a poll.
-async fn synchronise(device: &Device, compact_at: usize) -> Result<String> {
+/// Sends and receives all changes, and compacts a log of at least `compact_at` entries.
+async fn synchronise(device: &Device, compact_at: usize) -> Result<()> {
     let server = Server::new(&device.account()?)?;
     let sent = sync::push(device, &server).await?;
-    let pulled = sync::pull(device, &server, server.poll(None).await?).await?;
-    let (changed, entries) = (pulled.titles.len(), pulled.log.items.len());
+    let pulled = sync::pull(device, &server, server.log().await?).await?;
+    let (changed, entries) = (pulled.titles.len(), pulled.log.len());
     print(&format!(
         "Operations sent: {sent}. Notes changed: {changed}. Log entries: {entries}.\n"
     ))?;
@@ -229,24 +229,29 @@ async fn synchronise(device: &Device, compact_at: usize) -> Result<String> {
         sync::compact(device, &server, &pulled).await?;
         print("Replaced the log with a checkpoint.\n")?;
     }
-    Ok(pulled.log.marker)
+    Ok(())
 }
 
 async fn watch(directory: &Path) -> Result<()> {
     let server = Server::new(&Device::open(directory)?.account()?)?;
-    let mut marker = Some(synchronise(&Device::open(directory)?, COMPACT_AT_ENTRIES).await?);
+    synchronise(&Device::open(directory)?, COMPACT_AT_ENTRIES).await?;
+    let mut marker = None;
     loop {
-        // After an error there is no marker, so the next poll reads the whole log. The server may have rejected the marker.
-        let next = async {
-            let log = server.poll(marker.take().as_deref()).await?;
-            sync::pull(&Device::open(directory)?, &server, log).await
+        // An error discards the marker, which the server may have rejected. The next poll then reads the whole log.
+        let is_first = marker.is_none();
+        let receive = async {
+            let (log, next) = server.poll(marker.take()).await?;
+            Result::Ok((sync::pull(&Device::open(directory)?, &server, log).await?, next))
         };
-        match next.await {
-            Ok(pulled) => {
+        match receive.await {
+            Ok((pulled, next)) => {
+                marker = Some(next);
                 for title in pulled.titles {
                     print(&format!("changed: {title}\n"))?;
                 }
-                marker = Some(pulled.log.marker);
+                if is_first {
+                    print("Waiting for changes.\n")?;
+                }
             }
             Err(error) => {
                 eprintln!("{}; retrying in {WATCH_RETRY_DELAY:?}", describe(&*error));

@@ -33,12 +33,11 @@ pub(crate) struct Item {
     values: Vec<Option<String>>,
 }
 
-/// Entries of the log, and the marker with which a poll returns only later ones.
-#[derive(Deserialize)]
-pub(crate) struct Log {
-    pub(crate) items: Vec<Item>,
-    #[serde(rename = "seenMarker")]
-    pub(crate) marker: String,
+impl Item {
+    /// Tombstones are ignored: they record a compaction, never a change to a note.
+    fn is_log_entry(&self) -> bool {
+        self.sort_key != CHECKPOINT && self.values.iter().any(Option::is_some)
+    }
 }
 
 pub(crate) struct Server {
@@ -74,16 +73,24 @@ impl Server {
         self.insert(&id.to_string(), None, operation).await
     }
 
-    /// Returns the whole log immediately or, with a marker, waits for a change in the partition (PollRange).
-    pub(crate) async fn poll(&self, marker: Option<&str>) -> Result<Log> {
+    /// Reads the whole log. Unlike a poll, this works at any size, so an overgrown log can still be compacted.
+    pub(crate) async fn log(&self) -> Result<Vec<Item>> {
+        let items = self
+            .search(json!({ "partitionKey": self.notebook.to_string() }))
+            .await?;
+        Ok(items.into_iter().filter(Item::is_log_entry).collect())
+    }
+
+    /// Waits until the partition has changes that the marker does not cover, and returns the new log entries and the next
+    /// marker (PollRange). Without a marker, it returns the whole log immediately.
+    pub(crate) async fn poll(&self, marker: Option<String>) -> Result<(Vec<Item>, String)> {
         let target = format!("/{}?poll_range=", self.notebook);
         let query = json!({ "seenMarker": marker, "timeout": POLL_TIMEOUT_S });
         loop {
-            if let Some(mut log) = self.post::<Log>(&target, &query).await? {
-                // Tombstones are ignored: they record a compaction, never a change to a note.
-                let is_entry = |item: &Item| item.sort_key != CHECKPOINT && item.values.iter().any(Option::is_some);
-                log.items.retain(is_entry);
-                return Ok(log);
+            if let Some(changes) = self.post(&target, &query).await? {
+                let mut items = Vec::deserialize(&changes["items"])?;
+                items.retain(Item::is_log_entry);
+                return Ok((items, String::deserialize(&changes["seenMarker"])?));
             }
         }
     }
@@ -94,17 +101,16 @@ impl Server {
             let writes = batch
                 .iter()
                 .map(|item| self.write(&item.sort_key, Some(&item.token), None));
-            self.post::<Value>("", &writes.collect()).await?;
+            self.post("", &writes.collect()).await?;
         }
         Ok(())
     }
 
-    /// Reads the item that names the current checkpoints (ReadBatch).
+    /// Reads the item that names the current checkpoints.
     pub(crate) async fn checkpoints(&self) -> Result<Item> {
-        let query = json!([{ "partitionKey": self.notebook.to_string(), "start": CHECKPOINT, "singleItem": true }]);
-        let results: Value = self.post("?search=", &query).await?.unwrap_or_default();
+        let query = json!({ "partitionKey": self.notebook.to_string(), "start": CHECKPOINT, "singleItem": true });
         let missing = "the bucket has no notebook for this key; check the key, the bucket and K2V_ENDPOINT_URL";
-        Ok(Item::deserialize(results.pointer("/0/items/0").ok_or(missing)?)?)
+        Ok(self.search(query).await?.pop().ok_or(missing)?)
     }
 
     /// Uploads a checkpoint, and then publishes its ID in place of those that `token` covers.
@@ -144,11 +150,17 @@ impl Server {
         self.s3.send(Method::DELETE, &path, Vec::new()).await.map(drop)
     }
 
+    /// Sends a ReadBatch request with one query.
+    async fn search(&self, query: Value) -> Result<Vec<Item>> {
+        let results = self.post("?search=", &json!([query])).await?.unwrap_or_default();
+        Ok(Vec::deserialize(&results[0]["items"])?)
+    }
+
     async fn insert(&self, sort_key: &str, token: Option<&str>, value: &impl Serialize) -> Result<()> {
         let location = self.item_location(sort_key);
         let sealed = self.key.seal(&location, postcard::to_allocvec(value)?)?;
         let write = self.write(sort_key, token, Some(base64_simd::STANDARD.encode_to_string(sealed)));
-        self.post::<Value>("", &json!([write])).await.map(drop)
+        self.post("", &json!([write])).await.map(drop)
     }
 
     /// An element of an InsertBatch request. Without a value, it is a deletion.
@@ -157,7 +169,7 @@ impl Server {
     }
 
     /// Sends a K2V request, and parses the response if it has a body.
-    async fn post<T: DeserializeOwned>(&self, target: &str, body: &Value) -> Result<Option<T>> {
+    async fn post(&self, target: &str, body: &Value) -> Result<Option<Value>> {
         let response = self.k2v.send(Method::POST, target, serde_json::to_vec(body)?).await?;
         let response = response.filter(|body| !body.is_empty());
         Ok(response.map(|body| serde_json::from_slice(&body)).transpose()?)

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::Result;
 use crate::crypto::Id;
 use crate::device::{Device, State, Task};
-use crate::server::{Item, Log, Server};
+use crate::server::{Item, Server};
 
 /// Sends the outbox in order, and returns the number of operations. A task stays queued until the server acknowledges it.
 pub(crate) async fn push(device: &Device, server: &Server) -> Result<usize> {
@@ -37,15 +37,15 @@ pub(crate) async fn push(device: &Device, server: &Server) -> Result<usize> {
 pub(crate) struct Pulled {
     /// The titles of the notes that changed.
     pub(crate) titles: BTreeSet<String>,
-    pub(crate) log: Log,
+    pub(crate) log: Vec<Item>,
     checkpoints: Item,
 }
 
 /// Merges log entries that were just read, and then the current checkpoints.
-pub(crate) async fn pull(device: &Device, server: &Server, log: Log) -> Result<Pulled> {
+pub(crate) async fn pull(device: &Device, server: &Server, log: Vec<Item>) -> Result<Pulled> {
     let mut state = device.state()?;
     let before = state.notes.clone();
-    for entry in &log.items {
+    for entry in &log {
         // An entry has several values if its sender retried.
         for operation in server.values(entry)? {
             state.notes.merge(operation);
@@ -92,7 +92,7 @@ pub(crate) async fn compact(device: &Device, server: &Server, pulled: &Pulled) -
     let token = Some(pulled.checkpoints.token.as_str());
     state.checkpoints = vec![server.publish_checkpoint(&state.notes, token).await?];
     device.save(&state, &[])?;
-    server.delete_entries(&pulled.log.items).await?;
+    server.delete_entries(&pulled.log).await?;
     for replaced in server.values(&pulled.checkpoints)? {
         server.delete_object(replaced).await?;
     }

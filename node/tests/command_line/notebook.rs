@@ -255,7 +255,7 @@ fn poll_delivers_changes(laptop: &Device, tablet: &Device) {
     let log = tablet.directory.with_extension("log");
     let mut watch = Running::spawn(&mut tablet.command(&["watch"]), &log);
     let printed = |text: &str| std::fs::read_to_string(&log).unwrap().contains(text);
-    watch.wait_until("the tablet has synced", || printed("Log entries"));
+    watch.wait_until("the tablet has a marker", || printed("Waiting for changes"));
     laptop.write("news", "fresh");
     laptop.run(&["sync"]);
     watch.wait_until("the poll returns", || printed(&format!("changed: {}\n", title("news"))));
