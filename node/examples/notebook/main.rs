@@ -27,9 +27,9 @@ use crate::server::Server;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Limits that keep an operation well within one K2V value. An operation that the server rejects would block the outbox.
+/// Limits that keep an operation, and its retries, within one K2V item. A rejected operation would block the outbox.
 const TITLE_MAX_BYTES: usize = 200;
-const TEXT_MAX_BYTES: u64 = 512 << 10;
+const TEXT_MAX_BYTES: u64 = 128 << 10;
 /// An attachment is encrypted in memory.
 const ATTACHMENT_MAX_BYTES: u64 = 32 << 20;
 /// The length of the log at which `sync` compacts it.
