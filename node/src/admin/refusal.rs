@@ -53,7 +53,9 @@ fn next_step(error: &StoreError) -> &'static str {
         StoreError::NoSuchBucket => "; run `trellis bucket list` to see the existing buckets",
         StoreError::BucketAlreadyOwnedByYou => "; no action is needed",
         StoreError::BucketAlreadyExists => "; choose another name, or see its owner with `trellis bucket list`",
-        StoreError::BucketNotEmpty => "; delete its objects, versions and delete markers first, with an S3 client",
+        StoreError::BucketNotEmpty => {
+            "; first delete its objects, versions and delete markers with an S3 client, and its K2V items with a K2V client"
+        }
         StoreError::ConditionalConflict | StoreError::OutcomeUnknown => {
             "; check whether the change took effect, and retry if not"
         }

@@ -66,7 +66,7 @@ codes! {
     BadRequest, BAD_REQUEST, "The request is not valid.";
     BucketAlreadyExists, CONFLICT, "The requested bucket name is not available. Select a different name and try again.";
     BucketAlreadyOwnedByYou, CONFLICT, "The bucket that you tried to create already exists, and you own it.";
-    BucketNotEmpty, CONFLICT, "The bucket that you tried to delete is not empty. Delete all its objects, versions and delete markers first.";
+    BucketNotEmpty, CONFLICT, "The bucket that you tried to delete is not empty. Delete all its objects, versions, delete markers and K2V items first.";
     ConditionalRequestConflict, CONFLICT, "A conflicting conditional operation is in progress against this resource. Try again.";
     EntityTooLarge, BAD_REQUEST, "Your proposed upload exceeds the maximum allowed object size.";
     EntityTooSmall, BAD_REQUEST, "Your proposed upload is smaller than the minimum allowed object size.";
