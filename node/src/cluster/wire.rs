@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::encryption::{is_authenticated, is_encrypted};
-use trellis_spec::row::{Base, Extended, Object, Row};
+use trellis_spec::row::{Base, BucketState, Extended, Object, Row};
 
 use crate::storage::CORRUPT_VALUE;
 
@@ -31,8 +31,19 @@ pub const SINCE_VERSIONING: u32 = 8;
 /// The format in which buckets may have K2V items.
 pub const SINCE_ITEMS: u32 = 9;
 
-/// The extended field that marks a bucket which has, or has had, K2V items. It is empty.
+/// The extended field that marks a bucket which has, or has had, K2V items. It has the ID of the last deletion that
+/// claimed the bucket, or is empty.
 pub(crate) const ITEMS_FIELD: u16 = 5;
+
+/// Whether this is the claim of a deletion that would ignore the bucket's K2V items. Earlier versions preserve
+/// [`ITEMS_FIELD`], and so leave it with another ID than that of their claim.
+pub(crate) fn is_deletion_unaware_of_items(row: &Row) -> bool {
+    let field = row.extended().and_then(|extended| extended.fields.get(&ITEMS_FIELD));
+    match (row.bucket().map(|bucket| bucket.state), field) {
+        (Some(BucketState::Deleting { by, .. }), Some(field)) => **field != by.0,
+        (Some(_) | None, _) => false,
+    }
+}
 
 /// Whether this is the row of a bucket that has, or has had, K2V items.
 pub(crate) fn has_items(row: &Row) -> bool {

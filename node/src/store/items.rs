@@ -1,22 +1,26 @@
 //! The [`ItemStore`] of a cluster: K2V requests in terms of quorum operations on items.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::sync::{Mutex, MutexGuard};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::quota::Held;
 use trellis_s3api::store::items::{
     Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
-use trellis_spec::causal::{Counts, ITEM_BYTES_MAX, ITEM_VALUES_MAX, MARKER_CHARS_MAX, Marker, Siblings, Token};
+use trellis_spec::causal::{
+    Counts, Dot, ITEM_BYTES_MAX, ITEM_VALUES_MAX, MARKER_CHARS_MAX, Marker, Siblings, Token, Value,
+};
 use trellis_spec::row::{Blob, RowKey};
 
 use super::buckets::Buckets;
 use super::buckets::gate::BehindGate;
-use super::buckets::quota::Quotas;
+use super::buckets::quota::{Admitted, Quotas};
 use super::ids::bucket_id;
 use super::{ClusterStore, read_failed, write_failed};
 use crate::cluster::item_keys::{ItemRange, item_key, names_in, partition_prefix};
@@ -28,13 +32,19 @@ use crate::env::seeded::NodeRules;
 const CONCURRENT_WRITES: usize = 1_000;
 /// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
 const GATED_ATTEMPTS: usize = 3;
+const NEARLY_FULL_LOCKS: usize = 16;
 
 /// The K2V items of all buckets.
 pub(super) struct Items {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) buckets: Arc<Buckets>,
     pub(super) quotas: Arc<Quotas>,
+    /// The locks for writes to buckets that have almost reached their quota.
+    pub(super) nearly_full: [Mutex<()>; NEARLY_FULL_LOCKS],
 }
+
+/// Space within a quota, and the lock of a bucket that is nearly full.
+type Reservation<'a> = (Admitted, Option<MutexGuard<'a, ()>>);
 
 /// An [`ItemWrite`] that has been validated.
 struct Write {
@@ -60,11 +70,7 @@ impl Items {
         self.buckets.allow_items(bucket).await?;
         let client = &self.client();
         let _admitted = match self.quotas.applies_to(bucket).await? {
-            true => Some(
-                self.quotas
-                    .admit_items(bucket, self.growth(bucket, &writes).await?)
-                    .await?,
-            ),
+            true => Some(self.admit(bucket, &writes).await?),
             false => None,
         };
         let writes = stream::iter(writes).map(|write| self.write(client, bucket, write));
@@ -84,38 +90,68 @@ impl Items {
                     }
                 }
                 Err(ItemError::Cluster(error)) => return Err(write_failed(error)),
-                Err(error) => return Err(self.explain(bucket, error).await),
+                Err(error) => return Err(Box::pin(self.explain(bucket, error)).await),
             }
         }
         Err(StoreError::OutcomeUnknown)
     }
 
-    /// How much the inserts of a batch add to the bucket's usage. Deletes are not credited, because they could fail.
+    /// Reserves space for the inserts of a batch until the result is dropped.
     #[boxed]
-    async fn growth(&self, bucket: &BucketInfo, writes: &[Write]) -> Result<Held, StoreError> {
-        let client = &self.client();
-        let growth = async |write: &Write| {
-            let Some(bytes) = &write.bytes else {
-                return Ok(Held::default());
-            };
-            let siblings = match client.read(&write.key).await {
-                // The write is the only way to repair such an item.
-                Err(ItemError::Unreadable(..)) => return Ok(Held::default()),
-                read => read?,
-            };
-            let replaced =
-                (siblings.values().iter()).filter(|value| write.token.dots().binary_search(&value.dot).is_ok());
-            Ok(Held {
-                objects: 1 - siblings.counts().entries,
-                bytes: (bytes.len() as u64).saturating_sub(replaced.filter_map(|value| value.entry.length).sum()),
-            })
+    async fn admit<'a>(&'a self, bucket: &BucketInfo, writes: &[Write]) -> Result<Reservation<'a>, StoreError> {
+        let lengths = writes
+            .iter()
+            .filter_map(|write| Some(write.bytes.as_ref()?.len() as u64));
+        let most = Held {
+            objects: lengths.clone().count() as u64,
+            bytes: lengths.sum(),
         };
-        let reads: Vec<_> = writes.iter().map(growth).collect();
-        let all = stream::iter(reads)
+        if most.objects == 0 {
+            return Ok((Admitted::default(), None));
+        }
+        match self.quotas.admit_items(bucket, most).await {
+            Err(StoreError::QuotaExceeded(_)) => {}
+            admitted => return Ok((admitted?, None)),
+        }
+        // The batch fits only if it replaces values. Such batches take turns, or several could count on the same values.
+        let turn = self.nearly_full[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
+            .lock()
+            .await;
+        let growth = self.growth(bucket, writes, most.bytes).await?;
+        Ok((self.quotas.admit_items(bucket, growth).await?, Some(turn)))
+    }
+
+    /// How much inserts of this total length add to the bucket's usage. Deletes are not credited, because they could fail.
+    async fn growth(&self, bucket: &BucketInfo, writes: &[Write], bytes: u64) -> Result<Held, StoreError> {
+        let mut replaced: BTreeMap<&RowKey, BTreeSet<&Dot>> = BTreeMap::new();
+        for write in writes.iter().filter(|write| write.bytes.is_some()) {
+            replaced.entry(&write.key).or_default().extend(write.token.dots());
+        }
+        let client = &self.client();
+        let effect = async |(key, dots): (&RowKey, BTreeSet<&Dot>)| match client.read(key).await {
+            Ok(siblings) => {
+                let replaced = siblings.values().iter().filter(|value| dots.contains(&value.dot));
+                // Equal values count once, so they free their space only when all of them are replaced.
+                let is_freed = |value: &&Value<Blob>| {
+                    let mut equal = siblings.values().iter().filter(|other| other.bytes == value.bytes);
+                    equal.all(|other| dots.contains(&other.dot) && other.dot >= value.dot)
+                };
+                let freed: u64 = replaced.filter(is_freed).filter_map(|value| value.entry.length).sum();
+                Ok((1 - siblings.counts().entries, freed))
+            }
+            // The write is the only way to repair such an item.
+            Err(ItemError::Unreadable(..)) => Ok((0, ITEM_BYTES_MAX as u64)),
+            Err(error) => Err(error),
+        };
+        let reads: Vec<_> = replaced.into_iter().map(effect).collect();
+        let effects = stream::iter(reads)
             .buffer_unordered(CONCURRENT_WRITES)
-            .try_collect::<Vec<Held>>();
-        let all = self.checked(bucket, client, all.await).await?;
-        Ok(all.into_iter().fold(Held::default(), Held::plus))
+            .try_collect::<Vec<(u64, u64)>>();
+        let effects = self.checked(bucket, client, effects.await).await?;
+        Ok(Held {
+            objects: effects.iter().map(|(new_items, _)| new_items).sum(),
+            bytes: bytes.saturating_sub(effects.iter().map(|(_, freed)| freed).sum()),
+        })
     }
 
     #[boxed]
@@ -226,14 +262,16 @@ impl Items {
     ) -> Result<T, StoreError> {
         match result {
             Ok(found) => self.buckets.check_gate(bucket, client.gate()).await.map(|()| found),
-            Err(error) => Err(self.explain(bucket, error).await),
+            Err(error) => Err(Box::pin(self.explain(bucket, error)).await),
         }
     }
 
     async fn explain(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
         match error {
             ItemError::Cluster(ClusterError::Gated) => self.buckets.kept_out(bucket).await,
-            ItemError::Cluster(error) => read_failed(error),
+            ItemError::Cluster(error) => {
+                (self.buckets.require_item_support(bucket).await.err()).unwrap_or(read_failed(error))
+            }
             ItemError::ItemFull => StoreError::InvalidRequest(format!(
                 "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, and \
                  write with the causality token to replace them",

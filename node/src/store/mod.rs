@@ -159,6 +159,7 @@ impl ClusterStore {
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
             quotas: quotas.clone(),
+            nearly_full: Default::default(),
         });
         let uploads = Arc::new(Uploads {
             coordinator: coordinator.clone(),

@@ -49,6 +49,7 @@ use super::inventory::disks::LookAtDisks;
 use super::inventory::evidence::Repairs;
 use super::layouts::{Layouts, LayoutsError};
 use super::peers::standing::Standing;
+use super::wire::is_deletion_unaware_of_items;
 use crate::env::Env;
 use crate::env::seeded::{NodeFlaw, NodeRules, lacks};
 use crate::events::Queue;
@@ -291,6 +292,12 @@ impl Replica {
     ) -> Result<Answer, Refused> {
         match request {
             Request::Read(_) => {}
+            Request::Accept(new) if new.content.live().is_some_and(is_deletion_unaware_of_items) => {
+                tracing::warn!(
+                    "rejected the deletion of a bucket with K2V items by a node that must be upgraded first"
+                );
+                return Ok(Answer::Failed);
+            }
             Request::Write(_) | Request::WriteBack(_) | Request::Prepare { .. } | Request::Accept(_) => {
                 self.cells.ready().await?;
             }

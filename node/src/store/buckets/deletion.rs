@@ -93,10 +93,7 @@ impl Buckets {
         if stored.row.bucket.state == BucketState::Deleted {
             return Err(StoreError::NoSuchBucket);
         }
-        stored.row.bucket.state = BucketState::Deleting {
-            by: me,
-            since_ms: self.coordinator.now_ms(),
-        };
+        stored.row.claim(me, self.coordinator.now_ms());
         let open = open_gate(&stored.row.settings);
         Ok((self.swapped(stored.op, me, stored.row).await?, open))
     }

@@ -56,6 +56,14 @@ impl Buckets {
         Ok(self.marked.contains(id))
     }
 
+    /// Fails if the bucket has never had items and some node cannot serve them. This explains why a poll found no quorum.
+    pub(in crate::store) async fn require_item_support(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
+        match self.marked.contains(bucket_id(bucket)) {
+            true => Ok(()),
+            false => Box::pin(require_format(&self.coordinator, SINCE_ITEMS)).await,
+        }
+    }
+
     /// Marks the bucket, unless it is marked already.
     pub(in crate::store) async fn allow_items(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         match self.marked.contains(bucket_id(bucket)) {

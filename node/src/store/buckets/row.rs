@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trellis_s3api::settings::Settings;
-use trellis_spec::row::{Base, Blob, BlockName, Bucket, Document, Extended, Inline, Row};
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Base, Blob, BlockName, Bucket, BucketState, Document, Extended, Inline, Row};
 
 use crate::cluster::ITEMS_FIELD;
 
@@ -56,6 +57,14 @@ impl BucketRow {
     pub(super) fn with_items(mut self) -> Self {
         self.fields.insert(ITEMS_FIELD, Blob::from(&[][..]));
         self
+    }
+
+    /// Claims the bucket for a deletion, which will also check its K2V items.
+    pub(super) fn claim(&mut self, by: OpId, since_ms: u64) {
+        self.bucket.state = BucketState::Deleting { by, since_ms };
+        if let Some(field) = self.fields.get_mut(&ITEMS_FIELD) {
+            *field = Blob::from(&by.0[..]);
+        }
     }
 
     /// The row that says this.
