@@ -129,6 +129,27 @@ fn full_item_accepts_offers_and_writes_that_do_not_grow_it() {
 }
 
 #[test]
+fn writes_cannot_grow_an_item_beyond_its_byte_limit() {
+    let sized = |number, replaces: &[u64], length: usize| {
+        let mut value = value(number, replaces);
+        value.entry.length = Some(length as u64);
+        value
+    };
+    let mut node = Node::default();
+    node.write(KEY, &sized(1, &[], ITEM_BYTES_MAX - 1));
+    node.write(KEY, &sized(2, &[], 1));
+    assert_rejected(&mut node, sized(3, &[], 1), Rejection::ItemFull);
+    assert_rejected(&mut node, sized(3, &[2], 2), Rejection::ItemFull);
+    node.write(KEY, &Value::new(dot(1, 4), &Token::default(), None, 4));
+
+    let (values, gone) = (vec![sized(5, &[], 10)], Vec::new());
+    node.serve(KEY, &Request::Offer(Offer { values, gone }));
+    assert_eq!(node.numbers(KEY), [1, 2, 4, 5]);
+    node.write(KEY, &sized(6, &[5], 9));
+    assert_eq!(node.numbers(KEY), [1, 2, 4, 6]);
+}
+
+#[test]
 fn forged_dots_cannot_grow_an_item_without_bound() {
     let mut node = Node::default();
     let forged = Vec::from_iter(100..100 + ITEM_DOTS_MAX as u64);

@@ -71,6 +71,27 @@ proptest! {
     }
 
     #[test]
+    fn collecting_dots_equals_inserting_them(dots in vec_of(any_dot(), 0..30)) {
+        assert_eq!(VersionVector::from_iter(dots.clone()), vector(dots));
+    }
+
+    #[test]
+    fn vector_and_marker_cover_exactly_their_subsets(
+        dots in btree_set(any_dot(), 0..20),
+        kept in any::<u32>(),
+        extra in any_dot(),
+    ) {
+        let subset = dots.iter().enumerate().filter(|(at, _)| kept >> at & 1 == 1);
+        let (all, mut other) = (vector(dots.clone()), vector(subset.map(|(_, dot)| *dot)));
+        let marker = Marker(all.clone());
+        assert!(all.contains_all(&other) && marker.covers(&other));
+        assert_eq!(other.contains_all(&all), other == all);
+        other.insert(extra);
+        assert_eq!(all.contains_all(&other), dots.contains(&extra));
+        assert_eq!(marker.covers(&other), dots.contains(&extra));
+    }
+
+    #[test]
     fn order_and_repetition_of_writes_do_not_matter(
         (writes, shuffled) in writes().prop_flat_map(|writes| {
             (Just(writes.clone()), Just([&writes[..], &writes].concat()).prop_shuffle())

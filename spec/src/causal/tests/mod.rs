@@ -1,5 +1,6 @@
 //! A partition of three replicas in memory, shared by the tests.
 
+mod index;
 mod item;
 mod laws;
 mod operation;
