@@ -71,7 +71,14 @@ fn sizes() -> Vec<Size> {
         small("P|D", "space comes back", 53_009, drained(PUT_DELETE)).took(2),
         small("P|D", "a crash within storing", 116_663, crashed).took(3),
         large("P|D", "answers are lost", 848_997, Search::Exhaustive, lost),
-        small("P|D", "a retry past until, under a new version", 638_295, retried).took(20),
+        large(
+            "P|D",
+            "a retry past until, under a new version",
+            638_295,
+            Search::Exhaustive,
+            retried,
+        )
+        .took(20),
         small("P|C", "a copy of what may be collected", 243_365, PUT_COPY).took(7),
         small(
             "T|D",

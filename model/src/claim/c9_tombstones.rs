@@ -18,7 +18,7 @@ pub(super) fn claim() -> Claim {
         sizes: vec![
             Size::small("W;DEL;R", "strict, clocks in order", 1_805, ordered).took(0),
             Size::small("W|DEL;R", "strict", 79_672, strict).took(1),
-            Size::small("W|R;DEL;R", "strict, clocks in order", 148_998, ordered).took(3),
+            Size::large("W|R;DEL;R", "strict, clocks in order", 148_998, ordered).took(3),
             Size::small("W;DEL|LIST", "strict, clocks in order", 43_209, ordered).took(1),
             Size::small("W;DEL;IM|W", "strict, object present", 117_065, present).took(2),
             Size::small("W;DEL;R", "A, then A again", 1_012, same).took(0),

@@ -230,7 +230,7 @@ pub(crate) fn claim() -> Claim {
              writes.",
         source: "Rystsov 2018 (CASPaxos), section 2; used by Infinit",
         sizes: vec![
-            keeps(&CASPAXOS, Linearizable, "W|R", CALM, 371_294),
+            large(keeps(&CASPAXOS, Linearizable, "W|R", CALM, 371_294)),
             keeps(&CASPAXOS, Linearizable, "INM|INM", CALM, 67_344),
             large(keeps(&CASPAXOS, Linearizable, "W|RR", CALM, 4_682_073)),
         ],

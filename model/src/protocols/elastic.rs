@@ -15,7 +15,7 @@
 //! for which it needs no more than a linearizable register: that is [`super::ring`], made of what is in this file.
 
 use super::log::{Log, Record};
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, lacks, large};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
@@ -219,11 +219,11 @@ pub(crate) fn claim() -> Claim {
         source: "Abu-Libdeh, van Renesse, Vigfusson 2013",
         sizes: vec![
             keeps(&ELASTIC, Linearizable, "W|INM|RR", FAILOVER, 75_721),
-            keeps(&ELASTIC, Linearizable, "W|INM|RR", MISJUDGED, 109_635),
+            large(keeps(&ELASTIC, Linearizable, "W|INM|RR", MISJUDGED, 109_635)),
             keeps(&ELASTIC, Linearizable, "W|RR", MISJUDGED_TWICE, 57_692),
             keeps(&ELASTIC, Converges, "W|W", FAILOVER, 1_635),
             keeps(&ELASTIC, Linearizable, "W|INM|RR", JOINED, 38_209),
-            keeps(&ELASTIC, Linearizable, "W|RR", JOINED_MISJUDGED_BOTH, 127_311),
+            large(keeps(&ELASTIC, Linearizable, "W|RR", JOINED_MISJUDGED_BOTH, 127_311)),
             keeps(&ELASTIC, Converges, "W|W", JOINED_FAILOVER, 8_068),
         ],
         mutants: vec![

@@ -11,7 +11,7 @@
 
 use std::mem;
 
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, lacks, large};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
@@ -187,7 +187,7 @@ pub(crate) fn plain() -> Claim {
         source: "DeCandia et al. 2007 (Dynamo); used by Garage",
         sizes: vec![
             keeps(&PLAIN, ReadAfterWrite, "W|RR", CALM, 4_458),
-            keeps(&PLAIN, ReadAfterWrite, "W|W|R", CALM, 155_044),
+            large(keeps(&PLAIN, ReadAfterWrite, "W|W|R", CALM, 155_044)),
             breaks(&PLAIN, MonotonicReads, "W|RR", CALM),
             breaks(&PLAIN, Sequential, "W|RR", CALM),
         ],
@@ -214,7 +214,7 @@ pub(crate) fn abd() -> Claim {
         source: "Attiya, Bar-Noy, Dolev 1995; Lynch, Shvartsman 1997",
         sizes: vec![
             keeps(&ABD, Linearizable, "W|RR", CALM, 9_682),
-            keeps(&ABD, Linearizable, "W|W|R", CALM, 330_221),
+            large(keeps(&ABD, Linearizable, "W|W|R", CALM, 330_221)),
         ],
         mutants: vec![
             lacks(

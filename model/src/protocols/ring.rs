@@ -13,7 +13,7 @@
 //! after its own sequencer did. One of them must be whole, or all stay as they are.
 
 use super::elastic::{self, ELASTIC, Elastic};
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, lacks, large};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
 use crate::operations::value::OpIndex;
@@ -331,7 +331,7 @@ pub(crate) fn pair() -> Claim {
             keeps(&PAIR, Linearizable, "W|RR", FAILOVER, 4_933),
             keeps(&PAIR, Linearizable, "W|RR", MISJUDGED, 15_224),
             keeps(&PAIR, Linearizable, "W|INM", MISJUDGED, 6_137),
-            keeps(&PAIR, Linearizable, "W|R", MISJUDGED_BOTH, 239_703),
+            large(keeps(&PAIR, Linearizable, "W|R", MISJUDGED_BOTH, 239_703)),
             breaks(&PAIR, RECOVERS, "W", FAILOVER),
         ],
         mutants: vec![

@@ -33,7 +33,7 @@ pub(crate) fn claim() -> Claim {
             Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_185, fewer_copies).took(1),
             Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 197_087, three).took(3),
             Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_114, there_and_back).took(2),
-            Size::small("INM", "A, then AB, syncs compare first", 338_272, |world| {
+            Size::large("INM", "A, then AB, syncs compare first", 338_272, |world| {
                 compared(world, one_more)
             })
             .took(1),
@@ -45,7 +45,7 @@ pub(crate) fn claim() -> Claim {
                 |world| compared(world, overlap),
             )
             .took(3),
-            Size::small("W;R|W", "available, A, then B", 471_072, |world| available(world, one)).took(5),
+            Size::large("W;R|W", "available, A, then B", 471_072, |world| available(world, one)).took(5),
             Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, 135_123, |world| {
                 available(world, overlap)
             })

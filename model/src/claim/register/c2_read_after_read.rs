@@ -15,7 +15,7 @@ pub(crate) fn claim() -> Claim {
         source: "the write-back of Attiya, Bar-Noy, Dolev 1995",
         sizes: vec![
             Size::small("W|RR", "strict", 753, strict).took(0),
-            Size::small("W;RR|W", "strict", 299_215, strict).took(4),
+            Size::large("W;RR|W", "strict", 299_215, strict).took(4),
             Size::large("W|W|RR", "strict, clocks in order", 2_142_115, ordered),
             Size::large("W|W|RR", "strict", 4_284_230, strict),
             Size::near("W|W|RR", "available, clocks in order", ordered_available),

@@ -26,7 +26,8 @@ pub(crate) fn claim() -> Claim {
                 twin,
             )
             .took(1),
-            Size::small("W;IM|R", "no rival, two retries", 682_205, alone).took(14),
+            Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, 35_204, alone).took(0),
+            Size::large("W;IM|R", "no rival, two retries", 682_205, alone).took(14),
             Size::large("INM|INM", "two retries", 1_666_616, twice),
             Size::large("INM|INM", "one retry, close or far", 353_642, leaping).took(6),
             Size::near("INM|INM|R", "clocks in order", ordered),
