@@ -17,14 +17,15 @@ use trellis_spec::stamp::Incarnation;
 use super::{breaks, keeps, lacks};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::{Key, OpIndex};
-use crate::parts::Claim;
+use crate::parts::{Claim, Size};
+use crate::search::check::Search;
 use crate::workbench::guarantee::Guarantee::{self, Converges, ReadAfterWrite};
 use crate::workbench::state::Progress;
 use crate::workbench::trial::CALM;
 use crate::workbench::{self, Conditions, Here, Links, Membership, Party, Protocol, State};
 use crate::worlds::rules::{Less, sound, without};
 
-const KEEPS_WRITES: Guarantee = Guarantee::Invariant("unread writes are kept");
+pub(super) const KEEPS_WRITES: Guarantee = Guarantee::Invariant("unread writes are kept");
 
 type Bytes = [u8; 1];
 
@@ -83,6 +84,27 @@ fn values_in(message: &Message) -> &[Value<Bytes>] {
         Message::Request(_, Request::Read(_))
         | Message::Response(_, Response::Written | Response::Watching | Response::Rejected(_)) => &[],
     }
+}
+
+/// Whether every read returns all writes that were acknowledged before it started.
+pub(super) fn keeps_writes<P: Protocol>(state: &State<P>) -> bool {
+    let is_write = |op: &OpIndex| state.outcome(*op) == Some(&Outcome::Wrote);
+    state.ops.iter().all(|progress| {
+        let Progress::Told { outcome, after } = progress else {
+            return true;
+        };
+        let earlier = (0..state.ops.len() as u8).filter(|op| after >> op & 1 == 1);
+        earlier.map(OpIndex).filter(is_write).all(|write| match outcome {
+            Outcome::Found(found) => *found == Some(write),
+            Outcome::Listed(found) => found.contains(&(Key(0), write)),
+            Outcome::Wrote
+            | Outcome::Refused(_)
+            | Outcome::Dropped
+            | Outcome::Synced
+            | Outcome::Unknown
+            | Outcome::Nothing => true,
+        })
+    })
 }
 
 impl Causal {
@@ -192,25 +214,8 @@ impl Protocol for Causal {
         values_in(message).iter().filter(|value| value.bytes.is_some()).count()
     }
 
-    /// Every read returns all writes that were acknowledged before it started.
     fn invariant(&self, state: &State<Self>) -> bool {
-        let is_write = |op: &OpIndex| state.outcome(*op) == Some(&Outcome::Wrote);
-        state.ops.iter().all(|progress| {
-            let Progress::Told { outcome, after } = progress else {
-                return true;
-            };
-            let earlier = (0..state.ops.len() as u8).filter(|op| after >> op & 1 == 1);
-            earlier.map(OpIndex).filter(is_write).all(|write| match outcome {
-                Outcome::Found(found) => *found == Some(write),
-                Outcome::Listed(found) => found.contains(&(Key(0), write)),
-                Outcome::Wrote
-                | Outcome::Refused(_)
-                | Outcome::Dropped
-                | Outcome::Synced
-                | Outcome::Unknown
-                | Outcome::Nothing => true,
-            })
-        })
+        keeps_writes(state)
     }
 
     fn show_message(message: &Message) -> String {
@@ -260,7 +265,11 @@ pub(crate) fn last_writer_wins() -> Claim {
         source: "the K2V protocol with timestamps instead of tokens",
         sizes: vec![
             keeps(&LAST_WRITER_WINS, Converges, "W|W", CALM, 1_793),
-            breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", CALM),
+            // A depth-first search finds this violation much sooner.
+            Size {
+                search: Search::Exhaustive,
+                ..breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", CALM)
+            },
             breaks(&LAST_WRITER_WINS, KEEPS_WRITES, "W;W;R", CALM),
         ],
         mutants: vec![lacks(
@@ -280,7 +289,7 @@ pub(crate) fn k2v() -> Claim {
         name: "k2v",
         sentence: "A K2V item keeps every write that no client has read and replaced. It costs as much as \
                    last-writer-wins.",
-        source: "docs/design/k2v.md; its own claims are K1 to K5",
+        source: "docs/design/k2v.md; its own claims are K1 to K6",
         sizes: vec![
             keeps(&K2V, ReadAfterWrite, "W|R", CALM, 3_977),
             keeps(&K2V, KEEPS_WRITES, "W;W;R", CALM, 2_028),

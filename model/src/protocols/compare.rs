@@ -58,6 +58,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | Particulars::Usage(_)
         | Particulars::Keys
         | Particulars::Attempts
+        | Particulars::ItemIndex
         | Particulars::Versions(_)
         | Particulars::Causal(_) => None,
     }

@@ -14,7 +14,8 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Audience, Cell, Fetch, Reply, Request, WriteMode};
 use trellis_spec::stamp::Stamp;
 
-use super::{breaks, keeps, lacks};
+use super::causal::{KEEPS_WRITES, keeps_writes};
+use super::{breaks, keeps, lacks, large};
 use crate::operations::coordinator::{Answer, Call, Coordinator, Move, Outcome, Shared};
 use crate::operations::listing::Suspects;
 use crate::operations::operation::{Order, coordinator};
@@ -22,7 +23,7 @@ use crate::operations::value::{Body, Cargo, Key, OpIndex, writer};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
 use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Here, Links, Membership, Party, Protocol};
+use crate::workbench::{Conditions, Here, Links, Membership, Party, Protocol, State};
 use crate::worlds::rows::show::{show_answer, show_call, show_cell};
 
 /// The register under some rules.
@@ -170,6 +171,10 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
         usize::from(carries)
     }
 
+    fn invariant(&self, state: &State<Self>) -> bool {
+        keeps_writes(state)
+    }
+
     fn show_message(message: &Message) -> String {
         match message {
             Message::Ask(_, call) => show_call(call),
@@ -211,7 +216,8 @@ pub(crate) fn claim() -> Claim {
         sizes: vec![
             keeps(&SOUND, Linearizable, "W|RR", CALM, 16_460),
             keeps(&SOUND, Linearizable, "W|INM", CALM, 5_971),
-            keeps(&SOUND, Linearizable, "INM|INM", CALM, 172_221),
+            large(keeps(&SOUND, Linearizable, "INM|INM", CALM, 172_221)),
+            breaks(&SOUND, KEEPS_WRITES, "W;W;R", CALM),
         ],
         mutants: vec![lacks(
             "trellis-no-write-back",
