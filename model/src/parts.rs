@@ -10,6 +10,7 @@ use crate::search::check::{self, Search};
 use crate::workbench;
 use crate::workbench::trial::{Case, Trial, Verdict};
 use crate::worlds::blocks::{self, BlockWorld, Plan};
+use crate::worlds::causal::index::{self, IndexWorld};
 use crate::worlds::causal::{self, CausalWorld};
 use crate::worlds::events::{self, EventWorld};
 use crate::worlds::key_deletion::{self, KeyWorld};
@@ -72,6 +73,8 @@ pub enum Particulars {
     Attempts,
     /// K2V items, with these layouts and faults.
     Causal(causal::Setup),
+    /// The index or the emptiness check of K2V items.
+    ItemIndex,
     /// A protocol of the workbench: this is checked of it.
     Bench(Trial),
 }
@@ -94,6 +97,8 @@ pub enum Subject {
     Attempts(AttemptWorld),
     /// K2V items.
     Causal(CausalWorld),
+    /// The index or the emptiness check of K2V items.
+    ItemIndex(IndexWorld),
     /// A protocol of the workbench.
     Bench(Case),
 }
@@ -157,6 +162,7 @@ impl Subject {
             | Subject::Versions(_)
             | Subject::Attempts(_)
             | Subject::Causal(_)
+            | Subject::ItemIndex(_)
             | Subject::Bench(_) => None,
         }
     }
@@ -351,6 +357,7 @@ impl Size {
             Particulars::Attempts => Subject::Attempts(AttemptWorld::new(self.script, lacks)),
             Particulars::Versions(setup) => Subject::Versions(VersionWorld::new(self.script, setup, lacks)),
             Particulars::Causal(setup) => Subject::Causal(CausalWorld::new(self.script, setup, lacks)),
+            Particulars::ItemIndex => Subject::ItemIndex(IndexWorld::new(self.script, lacks)),
             Particulars::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, lacks)),
             Particulars::Bench(trial) => Subject::Bench(Case {
                 trial,
@@ -369,6 +376,7 @@ impl Size {
             | Particulars::Usage(_)
             | Particulars::Keys
             | Particulars::Attempts
+            | Particulars::ItemIndex
             | Particulars::Versions(_)
             | Particulars::Causal(_) => Verdict::Kept,
             Particulars::Bench(trial) => trial.verdict,
@@ -405,6 +413,7 @@ impl Size {
             Subject::Attempts(world) => attempts::search(world, by).map(Way::Told),
             Subject::Versions(world) => versions::search(world, by).map(Way::Told),
             Subject::Causal(world) => causal::search(world, by).map(Way::Told),
+            Subject::ItemIndex(world) => index::search(world, by).map(Way::Told),
             Subject::Usage(world) => usage::search(world, by).map(Way::Told),
             Subject::Bench(case) => case.search(by).map(Way::Bench),
         }

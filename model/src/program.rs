@@ -174,7 +174,8 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
             | Subject::Keys(_)
             | Subject::Versions(_)
             | Subject::Attempts(_)
-            | Subject::Causal(_),
+            | Subject::Causal(_)
+            | Subject::ItemIndex(_),
         ) => Err(io::Error::other("this claim does not support saved scenarios")),
         Ok(Subject::Bench(case)) => replay_by(out, &saved, drawings, |scenario| case.replay(scenario)),
         Err(error) => {
@@ -256,6 +257,7 @@ pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<(
         Subject::Attempts(world) => _ = world.checker().serve(address),
         Subject::Versions(world) => _ = world.checker().serve(address),
         Subject::Causal(world) => _ = world.checker().serve(address),
+        Subject::ItemIndex(world) => _ = world.checker().serve(address),
         Subject::Usage(world) => _ = world.checker().serve(address),
         Subject::Bench(case) => case.serve(address),
     }

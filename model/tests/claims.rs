@@ -174,6 +174,11 @@ fn k5_item_tokens() {
 }
 
 #[test]
+fn k6_item_index() {
+    hold("K6");
+}
+
+#[test]
 fn usage() {
     hold("usage");
 }
@@ -407,6 +412,7 @@ fn every_claim_is_tested_above() {
         "K3",
         "K4",
         "K5",
+        "K6",
         "usage",
         "key-deletion",
         "elect",

@@ -1,8 +1,9 @@
-//! K1 to K5: the replication of K2V items.
+//! K1 to K6: the replication of K2V items.
 //!
-//! Every size checks all five guarantees, except that only K5 holds when a row is lost. A size is listed under the claim
-//! that it exercises most. A mutant is checked only against its own claim. Its seed is that of a walk that detects it, so
-//! the search normally ends with the first walk. [`crate::worlds::causal::script`] explains the scripts.
+//! Every size of K1 to K5 checks all five guarantees, except that only K5 holds when a row is lost. A size is listed under
+//! the claim that it exercises most. A mutant is checked only against its own claim. Its seed is that of a walk that detects
+//! it, so the search normally ends with the first walk. [`crate::worlds::causal::script`] explains the scripts, and
+//! [`crate::worlds::causal::index`] those of K6.
 
 use trellis_spec::flaw::Flaw;
 
@@ -16,6 +17,8 @@ const STABLE: Setup = Setup {
     rounds: 12,
     has_deadlines: false,
     omits_bytes: false,
+    omits_seen: false,
+    omits_identical: false,
     crashes: 0,
     repairs: 0,
     prunes: false,
@@ -64,11 +67,12 @@ pub(super) fn k1() -> Claim {
                    replaced it, unless its deletion was purged.",
         source: "own; Gonçalves, Almeida, Baquero, Fonte 2015",
         sizes: vec![
-            exhaustive("B|B|R", STABLE, 30_358),
             exhaustive("B|R;W;R", CRASH, 13_540),
             exhaustive("B|R", on(A_B, STABLE), 3_105),
             walks("B;b|R;W;l|L;w;R", on(ABC_BCD, ALL_FAULTS), 31_619),
+            exhaustive("B|R", optimised(on(A_B, STABLE)), 2_873),
             walks("B|R;W|R;W;R", on(FIVE, ALL_FAULTS), 18_046),
+            large(exhaustive("B|B|R", STABLE, 30_358)),
             large(exhaustive("B|R;W;R", on(A_B, STABLE), 33_595)),
         ],
         mutants: vec![
@@ -115,6 +119,9 @@ pub(super) fn k2() -> Claim {
             exhaustive("B;R;D;F;R", on(A_B, STABLE), 2_538),
             walks(EARLY_DOT, on(ABC_D, PRUNING), 4_526),
             walks("B|R;W;R;W;R|b;R", on(ABC_CDE, ALL_FAULTS), 34_220),
+            walks(EARLY_DOT, optimised(on(ABC_BCD, PRUNING)), 8_918),
+            walks("B|R;W;R;W;R|b;R", optimised(ALL_FAULTS), 17_161),
+            large(exhaustive("B@ABC;b@AB;R@AB;W;R", optimised(REPAIR), 44_912)),
             large(exhaustive("B|R;W;R;W;R", STABLE, 117_426)),
             long_walks("B|R;W;R;D;F;R|b;R", on(ABC_BCD, ALL_FAULTS), 1_660_692),
         ],
@@ -182,8 +189,11 @@ pub(super) fn k4() -> Claim {
             exhaustive("B@AB;R@AB;P|R;W", STABLE, 7_245),
             exhaustive("B|Q", STABLE, 413),
             exhaustive("B|P", on(A_B, STABLE), 4_250),
+            exhaustive("B@AB;L@AB;Q|B", optimised(STABLE), 1_413),
+            exhaustive("B@AB;L@AB;Q|b", optimised(STABLE), 2_016),
             walks("B|R;P;P|R;W;R;D;F", on(ABC_BCD, ALL_FAULTS), 31_338),
             walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS, 22_550),
+            walks("B;b|L;Q;Q|R;W;r;d", optimised(on(ABC_BCD, ALL_FAULTS)), 30_808),
             long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", on(ABC_CDE, ALL_FAULTS), 1_771_186),
         ],
         mutants: vec![
@@ -206,7 +216,9 @@ pub(super) fn k5() -> Claim {
             exhaustive("B|B;R;W", STABLE, 13_385),
             exhaustive("B|R;R", lossy(STABLE), 7_628),
             exhaustive("B@AB;R", lossy(REPAIR), 6_066),
+            exhaustive("B@AB;b@AB;R@AB;W", optimised(REPAIR), 11_932),
             walks("B;b|R;W;R|B;L", lossy(on(ABC_BCD, ALL_FAULTS)), 32_909),
+            walks("B;b|R;W;R|B;L", optimised(lossy(on(ABC_BCD, ALL_FAULTS))), 29_881),
         ],
         mutants: vec![
             rule(Flaw::TokenCoversEarlierDots, "B|B;R;W", STABLE, 8),
@@ -216,8 +228,58 @@ pub(super) fn k5() -> Claim {
     }
 }
 
+pub(super) fn k6() -> Claim {
+    let mutant = |name, flaw: Flaw, script| {
+        let nearest = Size {
+            search: Search::Nearest(1_000_000),
+            unique: None,
+            ..index(script, 0)
+        };
+        Mutant::named(name, flaw.guard(), flaw, nearest)
+    };
+    Claim {
+        name: "K6",
+        sentence: "If the deletion of a bucket finds no K2V item, every value that was or will be acknowledged there has \
+                   been replaced by a delete. The counts in a page of the index reflect every write that was acknowledged \
+                   before the page was requested.",
+        source: "own; quorum intersection",
+        sizes: vec![
+            index("B|X", 1_561),
+            index("B;R;D|X", 19_692),
+            index("B|B|I", 10_178),
+            index("B;b|I", 4_898),
+            index("B;R;W|I", 6_062),
+            large(index("B|R|X", 29_226)),
+        ],
+        mutants: vec![
+            mutant("item-gate-unchecked", Flaw::GateUnchecked, "B|X"),
+            mutant("item-check-before-gate", Flaw::ListBeforeGate, "B|X"),
+            mutant("item-check-from-one", Flaw::ListingFromOne, "B|X"),
+            mutant("index-below-quorum", Flaw::UsageBelowQuorum, "B;I"),
+            mutant("index-compares-counts", Flaw::UsageComparesTotals, "B;B;I"),
+            mutant("index-beyond-bound", Flaw::MergeBeyondBound, "B;b;I"),
+        ],
+    }
+}
+
+fn index(script: &'static str, states: usize) -> Size {
+    Size {
+        particulars: Particulars::ItemIndex,
+        ..Size::events(script, "K2V, ABC, 3 rounds", states)
+    }
+}
+
 fn on(layouts: &'static [&'static str], setup: Setup) -> Setup {
     Setup { layouts, ..setup }
+}
+
+/// Range polls and syncs omit unchanged items, as they do on real nodes.
+fn optimised(setup: Setup) -> Setup {
+    Setup {
+        omits_seen: true,
+        omits_identical: true,
+        ..setup
+    }
 }
 
 fn lossy(setup: Setup) -> Setup {

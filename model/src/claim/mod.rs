@@ -54,6 +54,7 @@ pub fn all() -> Vec<Claim> {
         causal::k3(),
         causal::k4(),
         causal::k5(),
+        causal::k6(),
         usage::claim(),
         key_deletion::claim(),
         layout::elect::claim(),

@@ -258,7 +258,8 @@ impl CausalWorld {
                 )
             }
             Task::Scan(start, scan) => {
-                let step = scan.on(Input::Response(round, id(to), node.scan(*start)));
+                let since = (self.omits_seen(op)).then(|| &state.clients[self.script[op].client].marker);
+                let step = scan.on(Input::Response(round, id(to), node.scan(*start, since)));
                 progress(step, drop, |page| Progress::Page(*start, page))
             }
             Task::Watch(watch, marker) => {
@@ -344,9 +345,20 @@ impl CausalWorld {
         for key in (start..page.bound.unwrap_or(self.keys)).filter(|key| !page.suspects.contains_key(key)) {
             match page.items.get(&key) {
                 Some(siblings) => self.found(state, op, coordinator, key, siblings),
+                None if self.omits_seen(op) => {
+                    let acknowledged = coordinator.before.acknowledged & self.writes(|line| line.key == key);
+                    let listed = state.clients[self.script[op].client].listed;
+                    let holds = state.history.accounts_for(listed, acknowledged);
+                    self.check(state, Guarantee::PollMissesNothing, holds);
+                }
                 None => self.check_read(state, coordinator, key, 0),
             }
         }
+    }
+
+    /// Whether the pages of this operation omit the items that do not outdate its marker.
+    fn omits_seen(&self, op: usize) -> bool {
+        self.setup.omits_seen && self.script[op].kind == Kind::PollRange
     }
 
     fn check_read(&self, state: &mut State, coordinator: &Coordinator, key: Key, found: Writes) {

@@ -59,7 +59,7 @@ impl History {
         self.ancestors[op] = self.with_ancestors(seen);
     }
 
-    fn replaced_by(&self, writes: Writes) -> Writes {
+    pub(super) fn replaced_by(&self, writes: Writes) -> Writes {
         lines(writes).fold(0, |all, op| all | self.ancestors[op])
     }
 

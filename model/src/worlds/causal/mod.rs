@@ -8,6 +8,7 @@
 
 mod client;
 mod history;
+pub mod index;
 mod node;
 pub mod script;
 mod steps;
@@ -51,6 +52,10 @@ pub struct Setup {
     pub has_deadlines: bool,
     /// A read first requests content from only one replica.
     pub omits_bytes: bool,
+    /// In a range poll, replicas omit the items that do not outdate the marker.
+    pub omits_seen: bool,
+    /// A sync omits the items that are identical on both replicas, and needs no page if all are.
+    pub omits_identical: bool,
     /// The number of replica crashes.
     pub crashes: u8,
     /// The number of anti-entropy syncs.
@@ -125,6 +130,8 @@ impl fmt::Display for Setup {
         let faults = [
             (self.has_deadlines, "deadlines"),
             (self.omits_bytes, "one sender"),
+            (self.omits_seen, "seen items omitted"),
+            (self.omits_identical, "identical items omitted"),
             (self.crashes > 0, "crashes"),
             (self.repairs > 0, "repairs"),
             (self.prunes, "pruning"),

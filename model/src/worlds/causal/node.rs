@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{Pull, SourcePage, Summary, SyncStep};
-use trellis_spec::causal::{Batch, ItemRows, Marker, Replica, Request, Response, VersionVector};
+use trellis_spec::causal::{Batch, ItemRows, Marker, Replica, Request, Response, ValueRow, VersionVector};
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::{Certificate, Health, LayoutVersion, Refusal, Sources};
@@ -29,12 +29,15 @@ pub(super) struct Node {
     durable: Option<(VersionVector, Rows)>,
 }
 
+/// The optional rows stand for digests, and are present only if the sync omits identical items.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PullMessage {
-    Request(Pull<Key>),
-    Summary(Summary),
-    /// A page, and the key at which it starts.
-    Page(Key, SourcePage<Key, Bytes>),
+    /// A request, and the receiver's item at the start of the requested page.
+    Request(Pull<Key>, Option<ItemRows<Bytes>>),
+    /// A summary, and the source's items at that time.
+    Summary(Summary, Option<Rows>),
+    /// A page, the key at which it starts, and the item of the request if the source has omitted it.
+    Page(Key, SourcePage<Key, Bytes>, Option<ItemRows<Bytes>>),
 }
 
 impl Node {
@@ -57,12 +60,18 @@ impl Node {
         (self.replica).serve::<_, Less>(&key, &self.rows[key], Gate::Open, request)
     }
 
-    /// Returns a page with at most one item.
-    pub(super) fn scan(&self, start: Key) -> Scanned<Key, Bytes> {
+    /// Returns a page with at most one item, which is omitted if it does not outdate the marker.
+    pub(super) fn scan(&self, start: Key, since: Option<&Marker>) -> Scanned<Key, Bytes> {
         let mut keys = (start..self.rows.len()).filter(|key| !self.rows[*key].item.entries.is_empty());
+        let is_wanted =
+            |key: &Key| since.is_none_or(|since| since.is_outdated_by(self.rows[*key].item.entries.keys().copied()));
         Scanned {
             vector: self.replica.vector().clone(),
-            items: BTreeMap::from_iter(keys.next().map(|key| (key, self.rows[key].to_values()))),
+            items: BTreeMap::from_iter(
+                keys.next()
+                    .filter(is_wanted)
+                    .map(|key| (key, self.rows[key].to_values())),
+            ),
             bound: keys.next(),
         }
     }
@@ -117,9 +126,32 @@ impl Node {
         }
     }
 
+    /// Handles a summary. If the source's items were identical to this node's, the import needs no page.
+    fn import_summary(&mut self, request: u64, source: usize, summary: Summary, rows: Option<Rows>) -> SyncStep<Key> {
+        let page = summary.page_without_differences();
+        match self.replica.on_summary(request, id(source), summary) {
+            SyncStep::Send(request, _) if rows.as_ref() == Some(&self.rows) => {
+                self.join(request, source, &page, &BTreeMap::new())
+            }
+            step @ (SyncStep::Send(..) | SyncStep::Wait | SyncStep::Done) => step,
+        }
+    }
+
+    fn join(
+        &mut self,
+        request: u64,
+        source: usize,
+        page: &SourcePage<Key, Bytes>,
+        own: &BTreeMap<Key, ItemRows<Bytes>>,
+    ) -> SyncStep<Key> {
+        let (step, batch) = self.replica.on_page::<_, Less>(request, id(source), page, own);
+        self.commit(batch);
+        step
+    }
+
     fn start_sync(&mut self, sets: ReplicaSets) {
         let sources = sets.members();
-        let request = (self.replica.start_sync(sets), PullMessage::Request(Pull::Summary));
+        let request = (self.replica.start_sync(sets), PullMessage::Request(Pull::Summary, None));
         self.pulls = (sources.iter().map(|source| (source.0 as usize, request.clone()))).collect();
     }
 }
@@ -161,18 +193,31 @@ impl CausalWorld {
         let node = &mut state.nodes[me];
         let (request, message) = node.pulls.remove(&source).expect("the action was enabled");
         let step = match message {
-            PullMessage::Request(pull) => return self.serve_pull(state, me, source, request, pull),
-            PullMessage::Summary(summary) => node.replica.on_summary(request, id(source), summary),
-            PullMessage::Page(key, page) => {
-                let own = BTreeMap::from([(key, node.rows[key].clone())]);
-                let (step, batch) = node.replica.on_page::<_, Less>(request, id(source), &page, &own);
-                node.commit(batch);
-                step
+            PullMessage::Request(pull, own) => return self.serve_pull(state, me, source, request, pull, own),
+            PullMessage::Summary(summary, rows) => node.import_summary(request, source, summary, rows),
+            PullMessage::Page(key, mut page, omitted) => {
+                let mut own = BTreeMap::from([(key, node.rows[key].clone())]);
+                match omitted {
+                    None => {}
+                    Some(earlier) if earlier == node.rows[key] => own.clear(),
+                    // The item has changed since the request. A real node has kept its earlier rows without their content.
+                    Some(mut earlier) => {
+                        earlier.values.values_mut().for_each(|row| *row = ValueRow::Present);
+                        page.rows.insert(key, earlier.export::<Less>());
+                    }
+                }
+                node.join(request, source, &page, &own)
             }
         };
         match step {
             SyncStep::Wait => {}
-            SyncStep::Send(request, pull) => _ = node.pulls.insert(source, (request, PullMessage::Request(pull))),
+            SyncStep::Send(request, pull) => {
+                let own = match pull {
+                    Pull::Page(start) if self.setup.omits_identical => Some(node.rows[start.unwrap_or(0)].clone()),
+                    Pull::Page(_) | Pull::Summary => None,
+                };
+                node.pulls.insert(source, (request, PullMessage::Request(pull, own)));
+            }
             SyncStep::Done => {
                 node.is_synced |= node.is_entering;
                 node.abandon_sync();
@@ -183,7 +228,15 @@ impl CausalWorld {
         }
     }
 
-    fn serve_pull(&self, state: &mut State, me: usize, from: usize, request: u64, pull: Pull<Key>) {
+    fn serve_pull(
+        &self,
+        state: &mut State,
+        me: usize,
+        from: usize,
+        request: u64,
+        pull: Pull<Key>,
+        own: Option<ItemRows<Bytes>>,
+    ) {
         let asked = state.nodes[me].stage;
         match self.fence(&state.nodes[from], from, asked) {
             Ok(_) if Less::lacks(Flaw::PullDoesNotWedge) => {}
@@ -192,15 +245,19 @@ impl CausalWorld {
         }
         let source = &state.nodes[from];
         let response = match pull {
-            Pull::Summary => PullMessage::Summary(source.replica.summary()),
+            Pull::Summary => PullMessage::Summary(
+                source.replica.summary(),
+                self.setup.omits_identical.then(|| source.rows.clone()),
+            ),
             Pull::Page(start) => {
                 let key = start.unwrap_or(0);
+                let omitted = own.filter(|own| *own == source.rows[key]);
                 let page = SourcePage {
-                    rows: BTreeMap::from([(key, source.rows[key].export::<Less>())]),
+                    rows: BTreeMap::from_iter(omitted.is_none().then(|| (key, source.rows[key].export::<Less>()))),
                     bound: Some(key + 1).filter(|next| *next < self.keys),
                     generation: source.replica.generation(),
                 };
-                PullMessage::Page(key, page)
+                PullMessage::Page(key, page, omitted)
             }
         };
         state.nodes[me].pulls.insert(from, (request, response));

@@ -236,8 +236,8 @@ impl CausalWorld {
             Action::StartSync(me) => format!("{} starts its sync", name(me)),
             Action::StartRepair(me, source) => format!("{} starts a repair from {}", name(me), name(source)),
             Action::DeliverPull(me, source) => match &state.nodes[me].pulls[&source].1 {
-                PullMessage::Request(pull) => format!("{} serves {pull:?} for {}", name(source), name(me)),
-                PullMessage::Summary(_) => format!("{} receives the summary of {}", name(me), name(source)),
+                PullMessage::Request(pull, _) => format!("{} serves {pull:?} for {}", name(source), name(me)),
+                PullMessage::Summary(..) => format!("{} receives the summary of {}", name(me), name(source)),
                 PullMessage::Page(..) => format!("{} joins a page of {}", name(me), name(source)),
             },
             Action::Prune(me, key) => format!("{} prunes item {key}", name(me)),
