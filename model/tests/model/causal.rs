@@ -29,10 +29,11 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     }
 }
 
+/// The large sizes need more walks for this. `cargo model check` reports if theirs never do.
 #[test]
 fn random_walks_run_every_operation_to_success() {
     for size in claims().iter().flat_map(|claim| &claim.sizes) {
-        if let Search::Biased { seed, .. } = size.search {
+        if let (Effort::Small, Search::Biased { seed, .. }) = (size.effort, size.search) {
             let report = size.search_as(Search::Biased { seed, walks: 300 });
             assert!(report.never.is_empty(), "{}: {:?}", size.title(), report.never);
         }
