@@ -15,9 +15,9 @@ use crate::k2v::http;
 use crate::s3client::{Connection, Reply, Request};
 
 const VALUE_BYTES: usize = 256;
-/// The items that exist before a measurement.
-const PARTITIONS: u32 = 32;
-const ITEMS_PER_PARTITION: usize = 200;
+/// The items that exist before a measurement. They are few, because Garage is slow to store them with fsync.
+const PARTITIONS: u32 = 8;
+const ITEMS_PER_PARTITION: usize = 150;
 const PAGE_ITEMS: usize = 100;
 const POLL_TIMEOUT_S: u64 = 30;
 /// How long a poll has waited, at least, when its item is written. It must exceed the round-trip time between nodes.
