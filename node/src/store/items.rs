@@ -272,11 +272,17 @@ impl Items {
             ItemError::Cluster(error) => {
                 (self.buckets.require_item_support(bucket).await.err()).unwrap_or(read_failed(error))
             }
-            ItemError::ItemFull => StoreError::InvalidRequest(format!(
-                "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, and \
-                 write with the causality token to replace them",
-                ITEM_BYTES_MAX >> 20
-            )),
+            ItemError::ItemFull { is_rejected_by_all } => {
+                let reason = format!(
+                    "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, \
+                     and write with the causality token to replace them",
+                    ITEM_BYTES_MAX >> 20
+                );
+                match is_rejected_by_all {
+                    true => StoreError::InvalidRequest(reason),
+                    false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
+                }
+            }
             ItemError::TooManyChanges => StoreError::InvalidRequest(
                 "the changes of this range exceed 64 MiB; poll several smaller ranges instead".to_owned(),
             ),

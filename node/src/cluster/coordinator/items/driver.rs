@@ -20,7 +20,7 @@ use crate::cluster::replica::items::message::{ItemCall, ItemMessage, ItemReply};
 use crate::cluster::replica::items::watches::WatchId;
 use crate::cluster::wire::{decode, encode};
 use crate::env::Boxed;
-use crate::link::Lane;
+use crate::link::{Lane, SINCE_ITEM_CALLS};
 
 /// Larger requests use the bulk lane, so that they do not delay small ones.
 const CONTROL_REQUEST_MAX_BYTES: usize = 128 << 10;
@@ -42,6 +42,11 @@ pub(super) trait Exchange:
     fn is_waiting(&self) -> bool {
         false
     }
+
+    /// Whether replicas rejected a write because its item is full.
+    fn is_item_full(_: &Self::Outcome) -> bool {
+        false
+    }
 }
 
 /// The result of a call to one replica.
@@ -57,6 +62,8 @@ struct Round {
     number: u32,
     call: Arc<ItemCall>,
     events: FuturesUnordered<Boxed<'static, Event>>,
+    /// The number of replicas that have rejected the request.
+    rejections: usize,
 }
 
 impl Coordinator {
@@ -102,14 +109,35 @@ impl Coordinator {
             };
             step = input.map_or(Step::Wait, |input| machine.on(input));
         };
+        let mut is_rejected_by_all = false;
+        if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
+            is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &place)).await;
+        }
         let outstanding = current.filter(|_| trouble.has_proposed()).map(Round::into_answers);
-        self.end(outcome, trouble, &place, outstanding.unwrap_or_default())
+        let mut ended = self.end(outcome, trouble, &place, outstanding.unwrap_or_default());
+        ended.full |= is_rejected_by_all;
+        ended
+    }
+
+    /// Waits briefly for the remaining replicas. Unless all of them reject a write, it can still appear. That includes the
+    /// replicas of an earlier round.
+    async fn is_rejected_by_all(&self, round: &mut Round, place: &Place) -> bool {
+        let mut remaining = (&mut round.events).take_until(self.patience(place));
+        while let Some(Event::Answer(_, answer, ..)) = remaining.next().await {
+            round.rejections += usize::from(is_rejection(&answer));
+        }
+        round.number == 1 && round.rejections == place.sets.members().len()
     }
 
     fn start_round(&self, place: &Place, number: u32, call: Arc<ItemCall>) -> Round {
         let nodes = self.nearest_first(place.sets.members()).into_iter();
         let events = nodes.map(|node| self.send_items(node, place, &call)).collect();
-        Round { number, call, events }
+        Round {
+            number,
+            call,
+            events,
+            rejections: 0,
+        }
     }
 
     fn on_event<M: Exchange>(
@@ -138,6 +166,7 @@ impl Coordinator {
             return Some(Input::View(place.sets.clone()));
         }
         trouble.note(round.number, node, &answer);
+        round.rejections += usize::from(is_rejection(&answer));
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
@@ -204,6 +233,9 @@ impl Calls {
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> (Answer, Option<ItemReply>) {
+        if !self.speaks(node, SINCE_ITEM_CALLS) {
+            return (Answer::Failed, None);
+        }
         let mut is_bulk = node == self.me || matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {
             let body = encode(&ItemMessage { call, watch, is_bulk });
@@ -225,6 +257,10 @@ impl Calls {
             }
         }
     }
+}
+
+fn is_rejection(answer: &Answer) -> bool {
+    matches!(answer, Answer::Items { is_rejected: true, .. })
 }
 
 /// Waits for a timer, or forever if it is not set.

@@ -11,7 +11,7 @@ use trellis_spec::quorum::NodeId;
 use crate::cluster::coordinator::calls::Calls;
 use crate::cluster::replica::items::watches::{Fired, LISTED_MAX, Listen, WatchId};
 use crate::cluster::wire::{decode, encode};
-use crate::link::Message;
+use crate::link::{Message, SINCE_ITEM_CALLS};
 use crate::tags::message::WATCHES;
 
 /// The interval between two attempts to reach a replica that is offline.
@@ -154,6 +154,9 @@ impl Listeners {
     async fn listen(&self, node: NodeId, listen: Listen) -> Option<Fired> {
         if node == self.calls.me {
             return Some(self.calls.replica.listen(listen).await);
+        }
+        if !self.calls.speaks(node, SINCE_ITEM_CALLS) {
+            return None;
         }
         let message = Message {
             head: [&[WATCHES], &encode(&listen)[..]].concat().into(),

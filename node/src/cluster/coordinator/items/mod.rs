@@ -32,8 +32,9 @@ pub(crate) use range::ItemPage;
 pub(crate) enum ItemError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    /// Unless every replica rejected the write, it can still appear.
     #[error("the item has too many concurrent values")]
-    ItemFull,
+    ItemFull { is_rejected_by_all: bool },
     /// The token replaces the item's values.
     #[error("a value of an item is corrupt on every replica")]
     Unreadable(RowKey, Token),
@@ -144,7 +145,9 @@ impl<'a> ItemClient<'a> {
         let is_full = ended.full;
         match self.outcome(ended) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
-            Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull),
+            Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
+                is_rejected_by_all: is_full,
+            }),
             Outcome::Unreadable(token) => Err(ItemError::Unreadable(key.clone(), token)),
             Outcome::Unknown | Outcome::Unavailable if is_full => Err(ClusterError::Full.into()),
             Outcome::Unknown => Err(ClusterError::Unknown.into()),
@@ -184,5 +187,9 @@ impl Exchange for Operation<Blob, NodeRules> {
 
     fn is_waiting(&self) -> bool {
         self.is_watching()
+    }
+
+    fn is_item_full(outcome: &Self::Outcome) -> bool {
+        *outcome == Outcome::Rejected(Rejection::ItemFull)
     }
 }

@@ -274,7 +274,11 @@ fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
         };
         write("a").await.unwrap();
         write("b").await.unwrap();
+        simulation.sleep(SECOND).await;
         assert!(matches!(write("c").await, Err(StoreError::InvalidRequest(_))));
+        // A replica that does not respond could have stored the value.
+        four.sites[2].node.crash();
+        assert!(matches!(write("c").await, Err(StoreError::Unavailable(_))));
         assert_eq!(four.read_item(3, "k").await.unwrap().values.len(), 2);
         assert_eq!(four.sort_keys(3, KeyRange::default(), 10).await, ["k"]);
         four.replace_item(3, "k", Some("small")).await;
