@@ -15,7 +15,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::items;
 use crate::cluster::common::item_keys::bucket_in;
-use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch, epoch_of};
 use crate::cluster::common::row_names::{describe, describe_item};
 use crate::cluster::coordinator::place::{Place, Spread, Subject, Target};
 use crate::cluster::coordinator::{Contention, Coordinator};
@@ -23,7 +23,7 @@ use crate::cluster::health::absence::absent_nodes;
 use crate::cluster::inventory::corrupt::CorruptRows;
 use crate::cluster::replica::Payload;
 use crate::cluster::replica::corrupt::{Corrupt, register_of};
-use crate::cluster::replica::items::tables::item_of;
+use crate::cluster::replica::items::tables::{ITEM_TABLES, item_of};
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
 use crate::link::Lane;
@@ -49,7 +49,14 @@ pub(super) async fn run(coordinator: &Coordinator) {
 #[boxed]
 pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
     let (mut left, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
-    let partition = |stored: &Bytes| Some(register_of(stored)?.0.partition);
+    let partition = |stored: &Bytes| {
+        let is_of_items = stored.first().is_some_and(|table| ITEM_TABLES.contains(table));
+        Some(
+            epoch_of(stored)
+                .filter(|_| is_of_items || register_of(stored).is_some())?
+                .partition,
+        )
+    };
     loop {
         // A store that cannot be read has failed, and reports that itself.
         let Ok(keys) = coordinator.replica.corrupt_keys(after.as_deref(), PAGE_KEYS) else {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_spec::causal::{ItemChange, ItemRows, Offer, Request, Value};
+use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
 
@@ -76,7 +76,7 @@ impl Replica {
         })
     }
 
-    /// Stores the content of those of an item's values whose value row is missing or corrupt.
+    /// Repairs the missing and corrupt value rows of an item, given the values that a quorum has.
     pub(crate) fn restore_values(
         &self,
         at: RequestContext,
@@ -86,9 +86,18 @@ impl Replica {
         self.writing_items(at, |writer| {
             let mut rows = writer.tables.rows_of(key)?;
             writer.tables.load_values(key, &mut rows, |_| true)?;
-            // Only a sync removes the value row of a lost dot that was replaced in the meantime.
-            writer.state.needs_sync |= !rows.lost().is_empty();
-            writer.offer(key, &rows, values, false)
+            let mut unrecoverable = Vec::new();
+            for dot in rows
+                .values
+                .keys()
+                .filter(|dot| values.iter().all(|value| value.dot != **dot))
+            {
+                if writer.tables.value(key, *dot)?.is_none() {
+                    unrecoverable.push(*dot);
+                }
+            }
+            writer.offer(key, &rows, values, false)?;
+            writer.forget(key, &unrecoverable)
         })
     }
 
@@ -163,6 +172,28 @@ impl ItemWriter<'_> {
         let missing = counted.into_iter().filter(|(_, sums)| *sums != Sums::default());
         changes.extend(missing.map(|(prefix, sums)| (self.tables.key(table, &prefix), sums_row(sums))));
         Ok(changes)
+    }
+
+    /// Removes every trace of values whose content is lost and that a quorum does not have, typically because their write
+    /// failed. Like any [lost](ItemRows::lost) dot, they then count as never received. Keeping them would block reads
+    /// whenever another replica is offline.
+    fn forget(&mut self, key: &RowKey, dots: &[Dot]) -> Result<(), CellsError> {
+        if dots.is_empty() {
+            return Ok(());
+        }
+        // The vector changes first. After a crash in between, the values must not look replaced.
+        self.remove_from_vector(dots)?;
+        let mut item = self.tables.item(key)?.value.item;
+        item.entries.retain(|dot, _| !dots.contains(dot));
+        let (put, delete) = (BTreeMap::new(), dots.to_vec());
+        let items = vec![(key.clone(), ItemChange { item, put, delete })];
+        self.commit(
+            &causal::Batch {
+                items,
+                ..Default::default()
+            },
+            Room::Upkeep,
+        )
     }
 
     /// Offers the lost values of an item to this replica itself.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_spec::causal::{self, ItemChange, Run, VersionVector};
+use trellis_spec::causal::{self, Dot, ItemChange, Run, VersionVector};
 use trellis_spec::row::{Blob, RowKey};
 
 use super::audit::Audit;
 use super::sums::{Sums, digest};
 use super::tables::{StoredItem, Tables};
 use super::watches::Watches;
-use crate::cluster::common::keyspace::{CellsError, PartitionEpoch};
+use crate::cluster::common::keyspace::{CellsError, PartitionEpoch, end_of};
 use crate::cluster::wire::{SINCE_ITEMS, encode};
 use crate::env::seeded::NodeRules;
 use crate::storage::{Batch, Change, Position, Room};
@@ -92,6 +92,23 @@ impl ItemWriter<'_> {
             Change::Put(encode(&replica.generation())),
         ));
         self.apply_in_chunks(&changes)
+    }
+
+    /// Removes dots from the vector. This raises the generation, and so restarts the syncs to and from this replica.
+    pub(super) fn remove_from_vector(&mut self, dots: &[Dot]) -> Result<(), CellsError> {
+        let (mut vector, generation) = (self.state.replica.vector().clone(), self.state.replica.generation() + 1);
+        dots.iter().for_each(|dot| vector.remove(*dot));
+        let mut changes = BTreeMap::from([(self.tables.key(ITEM_VECTORS, &[]), Change::Put(encode(&generation)))]);
+        for by in dots.iter().map(|dot| dot.by) {
+            let start = self.tables.key(ITEM_VECTORS, &by.0.to_be_bytes());
+            let stored = self.tables.rows.keys(&start, &end_of(&start), usize::MAX)?.value;
+            changes.extend(stored.into_iter().map(|key| (key, Change::Remove)));
+            let runs = vector.runs().iter().filter(|run| run.by == by);
+            changes.extend(runs.map(|run| put_run(self.tables, run)));
+        }
+        self.apply(changes.into_iter().collect(), Room::Upkeep)?;
+        self.state.replica = causal::Replica::new(vector, generation);
+        Ok(())
     }
 
     /// Applies maintenance changes that need not be atomic.
