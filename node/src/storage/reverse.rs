@@ -16,7 +16,11 @@ pub(crate) fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usiz
     }
     // `first` starts a range that ends at `high` and has more than `wanted` keys.
     while wanted > 0 {
-        let middle = midpoint(&first[0], &high).max(first[1].clone());
+        let middle = match first[1].starts_with(&first[0]) {
+            // These keys can be equal as fractions, so that no midpoint would separate them.
+            true => first[1].clone(),
+            false => midpoint(&first[0], &high).max(first[1].clone()),
+        };
         let upper = rows.keys(&middle, &high, wanted + 1)?.value;
         if upper.len() > wanted {
             first = upper;

@@ -198,25 +198,23 @@ impl Repairer {
 
     /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
     async fn look(&self, partition: Partition, now: Duration) -> Option<Look> {
-        let look = self.look_at_leaves(partition, now).await?;
-        if self.coordinator.replica.is_of_blocks(partition) {
-            return Some(look);
+        let (mut look, mut lacks_room) = self.look_at_leaves(partition, now).await?;
+        if !self.coordinator.replica.is_of_blocks(partition)
+            && let Err(interrupted) = self.movers.repair_items(partition).await
+        {
+            let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
+            workers.failed(env, Worker::Comparison, &interrupted);
+            tracing::debug!(?partition, %interrupted, "repair of items interrupted; it will be retried");
+            (look, lacks_room) = (Look::Doubtful, lacks_room || interrupted.is_full());
         }
-        let Err(interrupted) = self.movers.repair_items(partition).await else {
-            return Some(look);
-        };
-        if interrupted.is_full() {
-            self.repairs().copies.note_compared(partition, true);
-        }
-        let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        workers.failed(env, Worker::Comparison, &interrupted);
-        tracing::debug!(?partition, %interrupted, "repair of items interrupted; it will be retried");
-        Some(Look::Doubtful)
+        self.repairs().copies.note_compared(partition, lacks_room);
+        Some(look)
     }
 
-    /// Compares, and syncs the leaves in which that shows a difference; nothing if too few answered.
+    /// Compares, and syncs the leaves in which that shows a difference; nothing if too few answered. Also returns whether the
+    /// repair failed because the disk is full.
     #[boxed]
-    async fn look_at_leaves(&self, partition: Partition, now: Duration) -> Option<Look> {
+    async fn look_at_leaves(&self, partition: Partition, now: Duration) -> Option<(Look, bool)> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         // In a transition, those who are due sync anyway, and the others are compared when it is over.
         if place.view.lo < place.view.hi {
@@ -229,8 +227,7 @@ impl Repairer {
         doubtful.extend(self.repairs().copies.lacking(partition).iter());
         if doubtful.is_empty() {
             self.repairs().copies.lost().remove(&partition);
-            self.repairs().copies.note_compared(partition, false);
-            return Some(Look::Whole { age });
+            return Some((Look::Whole { age }, false));
         }
         self.repairs().copies.whole().remove(&partition);
         tracing::debug!(
@@ -241,17 +238,16 @@ impl Repairer {
         let repaired = self.movers.repair(partition, doubtful).await;
         self.note_lost(partition, &repaired);
         let lacks_room = repaired.as_ref().is_err_and(Interrupted::is_full);
-        self.repairs().copies.note_compared(partition, lacks_room);
         match repaired {
             Ok(()) => {
                 self.note_repaired(partition, &doubtful).await;
-                Some(Look::Whole { age })
+                Some((Look::Whole { age }, false))
             }
             Err(interrupted) => {
                 let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
                 workers.failed(env, Worker::Comparison, &interrupted);
                 tracing::debug!(?partition, %interrupted, "repair interrupted; it will be retried");
-                Some(Look::Doubtful)
+                Some((Look::Doubtful, lacks_room))
             }
         }
     }

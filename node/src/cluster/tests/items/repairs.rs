@@ -61,7 +61,8 @@ fn corrupt() -> Change {
 #[test]
 fn a_replica_that_was_offline_receives_writes_and_loses_replaced_values() {
     Simulation::run(1, |simulation| async move {
-        let mut three = Sites::three(&simulation).await;
+        // Garbage collection must run, because it prunes the early dot of the value that the replica never saw.
+        let mut three = Sites::forgetful(&simulation, 3, 3, TOMBSTONE_AGE).await;
         three.fill_items(0, "first").await;
         simulation.sleep(SECOND).await;
         three.sites[2].node.crash();
@@ -221,6 +222,25 @@ fn a_value_that_one_replica_lost_and_another_missed_survives_on_the_third() {
         simulation.sleep(3 * REPAIR).await;
         assert!((0..3).all(|at| three.physical_rows(at, ITEMS).len() == 2));
         assert_eq!(texts(&three.read_item(2, "k").await.unwrap()), ["kept"]);
+    });
+}
+
+#[test]
+fn a_failed_write_whose_only_copy_is_corrupt_is_forgotten() {
+    Simulation::run(20, |simulation| async move {
+        let three = Sites::three(&simulation).await;
+        three.write_item(0, "other", None, Some("x")).await;
+        three.isolate_site(0);
+        let write = write_of(item_key(INBOX, "k"), None, Some("unacknowledged"));
+        assert_eq!(three.write_items(0, vec![write]).await, Err(StoreError::OutcomeUnknown));
+        simulation.sleep(5 * SECOND).await;
+        three.damage_first_row(0, ITEM_VALUES, corrupt());
+        three.world.network.heal();
+        simulation.sleep(REPAIR).await;
+        assert_eq!(three.sites[0].coordinator.repairs().corrupt.get().count, 0);
+        assert_eq!(three.item_rows(0), three.item_rows(1));
+        three.sites[2].node.crash();
+        assert_eq!(three.read_item(0, "k").await, None);
     });
 }
 
