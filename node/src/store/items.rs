@@ -23,7 +23,7 @@ use super::buckets::gate::BehindGate;
 use super::buckets::quota::{Admitted, Quotas};
 use super::ids::bucket_id;
 use super::{ClusterStore, read_failed, write_failed};
-use crate::cluster::item_keys::{ItemRange, item_key, names_in, partition_prefix};
+use crate::cluster::item_keys::{ItemRange, item_key, name_after, names_in, partition_prefix};
 use crate::cluster::{ClusterError, Coordinator, ItemClient, ItemError, ItemPage};
 use crate::env::boxed;
 use crate::env::seeded::NodeRules;
@@ -179,7 +179,7 @@ impl Items {
                 .checked(bucket, &client, client.read_page(&range, limit).await)
                 .await?;
         }
-        Ok(page_of(page, |key| names_in(key).1, item_of))
+        Ok(page_of(page, &range, item_of))
     }
 
     #[boxed]
@@ -195,16 +195,12 @@ impl Items {
                 .checked(bucket, &client, client.read_index(&range, limit).await)
                 .await?;
         }
-        Ok(page_of(
-            page,
-            |key| names_in(key).0,
-            |counts: &Counts| PartitionCounts {
-                entries: counts.entries,
-                conflicts: counts.conflicts,
-                values: counts.values,
-                bytes: counts.bytes,
-            },
-        ))
+        Ok(page_of(page, &range, |counts: &Counts| PartitionCounts {
+            entries: counts.entries,
+            conflicts: counts.conflicts,
+            values: counts.values,
+            bytes: counts.bytes,
+        }))
     }
 
     #[boxed]
@@ -310,14 +306,22 @@ fn parse_token(text: &str) -> Result<Token, StoreError> {
 }
 
 fn item_of(siblings: &Siblings<Blob>) -> Item {
-    let values = siblings.distinct().into_iter();
+    let values = match siblings.values() {
+        [only] => vec![only.bytes.clone().map(Bytes::from_owner)],
+        _ => siblings
+            .distinct()
+            .into_iter()
+            .map(|value| value.map(Bytes::copy_from_slice))
+            .collect(),
+    };
     Item {
         token: siblings.token::<NodeRules>().encode(),
-        values: values.map(|value| value.map(Bytes::copy_from_slice)).collect(),
+        values,
     }
 }
 
-fn page_of<T, U>(page: ItemPage<T>, name: fn(&[u8]) -> String, convert: fn(&T) -> U) -> RangePage<U> {
+fn page_of<T, U>(page: ItemPage<T>, range: &ItemRange, convert: fn(&T) -> U) -> RangePage<U> {
+    let name = |key: &[u8]| name_after(range.parent.len(), key);
     RangePage {
         entries: (page.entries.iter().map(|(key, entry)| (name(key), convert(entry)))).collect(),
         next: page.next.as_deref().map(name),

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::items::KeyRange;
-use trellis_spec::row::{BucketId, Placement, RowKey, ended, split_ended, successor};
+use trellis_spec::row::{Blob, BucketId, Placement, RowKey, ended, split_ended, successor};
 
 const BUCKET_BYTES: usize = size_of::<BucketId>();
 
@@ -42,6 +42,12 @@ pub(crate) fn names_in(key: &[u8]) -> (String, String) {
     let sort = split_ended(rest).map(|(sort, _)| sort).unwrap_or_default();
     let text = |name: RowKey| String::from_utf8_lossy(&name).into_owned();
     (text(partition), text(sort))
+}
+
+/// The name that follows a prefix of this length: the partition key after a bucket, or the sort key after a partition prefix.
+pub(crate) fn name_after(prefix_bytes: usize, key: &[u8]) -> String {
+    let (name, _) = key.get(prefix_bytes..).and_then(split_ended).unwrap_or_default();
+    String::from_utf8(name).unwrap_or_default()
 }
 
 /// The shard that stores an item, or the items of a partition prefix.
@@ -99,10 +105,10 @@ impl ItemRange {
     }
 
     /// Wraps a key so that it sorts in the direction of the range.
-    pub(crate) fn directed(&self, key: RowKey) -> DirectedKey {
+    pub(crate) fn directed(&self, key: &[u8]) -> DirectedKey {
         match self.reverse {
-            false => DirectedKey::Ascending(key),
-            true => DirectedKey::Descending(Reverse(key)),
+            false => DirectedKey::Ascending(key.into()),
+            true => DirectedKey::Descending(Reverse(key.into())),
         }
     }
 
@@ -118,14 +124,14 @@ impl ItemRange {
 /// A key that sorts in the direction of its range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum DirectedKey {
-    Ascending(RowKey),
-    Descending(Reverse<RowKey>),
+    Ascending(Blob),
+    Descending(Reverse<Blob>),
 }
 
 impl DirectedKey {
     pub(crate) fn into_key(self) -> RowKey {
         match self {
-            DirectedKey::Ascending(key) | DirectedKey::Descending(Reverse(key)) => key,
+            DirectedKey::Ascending(key) | DirectedKey::Descending(Reverse(key)) => key.to_vec(),
         }
     }
 }
@@ -147,6 +153,7 @@ mod tests {
             prop_assert_eq!(key(&a).cmp(&key(&b)), a.cmp(&b));
             prop_assert_eq!(partition_prefix_of(&key(&a)).to_vec(), partition_prefix(BUCKET, &a.0));
             prop_assert_eq!(key(&b).starts_with(&partition_prefix(BUCKET, &a.0)), a.0 == b.0);
+            prop_assert_eq!(&name_after(partition_prefix(BUCKET, &a.0).len(), &key(&a)), &a.1);
             prop_assert_eq!((bucket_in(&key(&a)), names_in(&key(&a))), (BUCKET, a));
         }
 

@@ -169,12 +169,18 @@ impl Replica {
 
     /// Answers a request of this very node.
     pub(crate) async fn answer_here(&self, envelope: Envelope, payload: Payload) -> Answered {
-        if self.layouts.now().fenced().is_some() {
-            return (Answer::Failed, Bytes::new());
+        match self.may_serve_here().await {
+            true => self.answer(envelope, payload).await,
+            false => (Answer::Failed, Bytes::new()),
         }
+    }
+
+    /// Whether this node may serve its own requests: it is not fenced, and its peers trust it.
+    async fn may_serve_here(&self) -> bool {
         match &self.standing {
-            Some(standing) if !standing.is_welcome().await => (Answer::Failed, Bytes::new()),
-            Some(_) | None => self.answer(envelope, payload).await,
+            _ if self.layouts.now().fenced().is_some() => false,
+            Some(standing) => !standing.is_refused() && standing.is_welcome().await,
+            None => true,
         }
     }
 

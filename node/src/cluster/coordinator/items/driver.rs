@@ -16,6 +16,7 @@ use crate::cluster::coordinator::place::Place;
 use crate::cluster::coordinator::trouble::Trouble;
 use crate::cluster::coordinator::{Coordinator, Ended, Heard};
 use crate::cluster::replica::Payload;
+use crate::cluster::replica::fencing::RequestContext;
 use crate::cluster::replica::items::message::{ItemCall, ItemMessage, ItemReply};
 use crate::cluster::replica::items::watches::WatchId;
 use crate::cluster::wire::{decode, encode};
@@ -233,10 +234,14 @@ impl Calls {
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> (Answer, Option<ItemReply>) {
+        if node == self.me {
+            let at = RequestContext::of(&place.envelope(Call::Items));
+            return self.replica.serve_items_here(at, call, watch).await;
+        }
         if !self.speaks(node, SINCE_ITEM_CALLS) {
             return (Answer::Failed, None);
         }
-        let mut is_bulk = node == self.me || matches!(call, ItemCall::Summary | ItemCall::Pull(_));
+        let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {
             let body = encode(&ItemMessage { call, watch, is_bulk });
             let lane = match is_bulk || body.len() > CONTROL_REQUEST_MAX_BYTES {

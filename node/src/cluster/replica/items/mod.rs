@@ -92,32 +92,59 @@ impl Replica {
     /// Serves the body of a [`Call::Items`](trellis_spec::peer::Call::Items).
     #[boxed]
     pub(super) async fn answer_items(&self, at: RequestContext, body: Bytes) -> Result<Answered, Refused> {
-        let Ok(ItemMessage { call, watch, is_bulk }) = decode(&body) else {
+        let Ok(ItemMessage { call, watch, is_bulk }) = decode::<ItemMessage>(&body) else {
             tracing::warn!("cannot decode a peer's request about items");
             return Ok((Answer::Failed, Bytes::new()));
         };
+        let (answer, reply) = self.serve_items(at, &call, watch).await?;
+        match encode(&reply) {
+            body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((answer, body)),
+            _ => Ok((answer, encode(&ItemReply::TooLarge))),
+        }
+    }
+
+    /// Serves a request of this node, without encoding it.
+    pub(crate) async fn serve_items_here(
+        &self,
+        at: RequestContext,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> (Answer, Option<ItemReply>) {
+        if !self.may_serve_here().await {
+            return (Answer::Failed, None);
+        }
+        match self.serve_items(at, call, watch).await {
+            Ok((answer, reply)) => (answer, Some(reply)),
+            Err(refused) => (Box::pin(self.refuse(refused)).await, None),
+        }
+    }
+
+    #[boxed]
+    async fn serve_items(
+        &self,
+        at: RequestContext,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> Result<(Answer, ItemReply), Refused> {
         let served = match call {
-            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, &key, &request)?,
+            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, key, request)?,
             ItemCall::Item(key, request) => {
                 self.cells.ready().await?;
-                self.change_item(at, &key, &request, watch)?
+                self.change_item(at, key, request, watch)?
             }
-            ItemCall::Scan(request) => self.scan_items(at, &request)?,
-            ItemCall::WatchRange(range, marker) => self.watch_range(at, range, &marker, watch).await?,
-            ItemCall::Index(range, limit) => self.scan_index(at, &range, limit)?,
-            ItemCall::Occupancy(bucket) => self.occupancy(at, bucket)?,
+            ItemCall::Scan(request) => self.scan_items(at, request)?,
+            ItemCall::WatchRange(range, marker) => Box::pin(self.watch_range(at, range, marker, watch)).await?,
+            ItemCall::Index(range, limit) => self.scan_index(at, range, *limit)?,
+            ItemCall::Occupancy(bucket) => self.occupancy(at, *bucket)?,
             ItemCall::Summary => self.summarize_items(at)?,
-            ItemCall::Pull(request) => self.export_items(at, &request)?,
+            ItemCall::Pull(request) => self.export_items(at, request)?,
         };
         self.durable(served.written_at).await?;
         let answer = Answer::Items {
             gate: served.gate,
             is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
         };
-        match encode(&served.reply) {
-            body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((answer, body)),
-            _ => Ok((answer, encode(&ItemReply::TooLarge))),
-        }
+        Ok((answer, served.reply))
     }
 
     /// The sums of a bucket's items in one partition.

@@ -1,10 +1,11 @@
 //! Reads of ranges: pages of items, pages of the index, and the search that precedes the watch of a range.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use trellis_spec::causal::range::{RangeReport, Scanned};
-use trellis_spec::causal::{ItemRows, Marker, VersionVector};
+use trellis_spec::causal::{Marker, Value, VersionVector};
+use trellis_spec::row::Blob;
 
 use super::Served;
 use super::message::{ItemReply, ScanRequest};
@@ -34,7 +35,7 @@ impl Replica {
         let has_content = request.content_from.contains(&self.layouts.now().peer.me);
         self.reading_items(at, |tables| {
             let found = tables.directed(ITEMS, range, limit + 1)?;
-            let (mut items, mut bound, mut bytes) = (BTreeMap::new(), None, 0);
+            let (mut items, mut bound, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), None, 0);
             for (examined, (key, row)) in found.value.into_iter().enumerate() {
                 let item = decode::<StoredItem>(&row)?.item;
                 let dots = item.entries.keys().copied();
@@ -46,16 +47,26 @@ impl Replica {
                     bytes += key.len() + row.len() + content as usize;
                 }
                 if examined == limit || (bytes > self.limits.scan_max_bytes && !items.is_empty()) {
-                    bound = Some(range.directed(key));
+                    bound = Some(range.directed(&key));
                     break;
                 }
                 if is_wanted {
-                    let values = BTreeMap::new();
-                    let mut rows = ItemRows { item, values };
-                    tables.load_values(&key, &mut rows, |_| has_content)?;
-                    items.insert(range.directed(key), rows.to_values());
+                    let values = item.entries.into_iter().map(|(dot, entry)| Value {
+                        dot,
+                        entry,
+                        bytes: None,
+                    });
+                    items.push((key, values.collect()));
                 }
             }
+            if has_content {
+                items.sort_by(|(a, _), (b, _)| a.cmp(b));
+                tables.load_contents(&mut items, request.since.is_none())?;
+            }
+            let items = items
+                .into_iter()
+                .map(|(key, values)| (range.directed(&key), values))
+                .collect();
             let reply = ItemReply::Scanned(Scanned { vector, items, bound });
             let gate = self.item_gate(tables, bucket_in(&range.parent))?;
             Ok(Served::new(reply, &gate, found.written_at.max(vector_at)))
@@ -67,9 +78,9 @@ impl Replica {
         self.reading_items(at, |tables| {
             let Versioned { mut value, written_at } = tables.directed(PARTITION_KEY_SUMS, range, limit + 1)?;
             let bound = value.split_off(limit.min(value.len())).pop();
-            let totals = (value.into_iter()).map(|(key, row)| Ok((range.directed(key), decode::<Sums>(&row)?.totals)));
+            let totals = (value.into_iter()).map(|(key, row)| Ok((range.directed(&key), decode::<Sums>(&row)?.totals)));
             let totals = totals.collect::<Result<_, CellsError>>()?;
-            let reply = ItemReply::Index(totals, bound.map(|(key, _)| range.directed(key)));
+            let reply = ItemReply::Index(totals, bound.map(|(key, _)| range.directed(&key)));
             let gate = self.item_gate(tables, bucket_in(&range.parent))?;
             Ok(Served::new(reply, &gate, written_at))
         })
@@ -79,7 +90,7 @@ impl Replica {
     pub(super) async fn watch_range(
         &self,
         at: RequestContext,
-        range: ItemRange,
+        range: &ItemRange,
         marker: &Marker,
         watch: Option<WatchId>,
     ) -> Result<Served, Refused> {
@@ -94,7 +105,7 @@ impl Replica {
             return Ok(watching);
         }
         let mut request = ScanRequest {
-            range,
+            range: range.clone(),
             limit: u32::MAX,
             content_from: vec![self.layouts.now().peer.me],
             since: Some(marker.clone()),

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
-use trellis_spec::causal::{self, Dot, Entry, Item, ItemRows, Run, ValueRow};
+use trellis_spec::causal::{self, Dot, Entry, Item, ItemRows, Run, Value, ValueRow};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::stamp::Incarnation;
 
@@ -188,7 +188,7 @@ impl Tables<'_> {
         table: u8,
         range: &ItemRange,
         limit: usize,
-    ) -> Result<Versioned<Vec<(RowKey, Bytes)>>, CellsError> {
+    ) -> Result<Versioned<Vec<(Bytes, Bytes)>>, CellsError> {
         let (mut start, end) = self.bounds(table, &range.from, Some(&range.to));
         if range.reverse {
             start = start_of_last(self.rows, &start, &end, limit)?;
@@ -197,8 +197,40 @@ impl Tables<'_> {
         if range.reverse {
             value.reverse();
         }
-        let value = (value.into_iter().map(|(key, row)| (key[PREFIX_BYTES..].to_vec(), row))).collect();
+        value.iter_mut().for_each(|(key, _)| key.advance(PREFIX_BYTES));
         Ok(Versioned { value, written_at })
+    }
+
+    /// Adds the content to the values of these items, which are in ascending order. If no other items lie between them, one
+    /// scan replaces a lookup for each value.
+    pub(super) fn load_contents(
+        self,
+        items: &mut [(Bytes, Vec<Value<Blob>>)],
+        is_dense: bool,
+    ) -> Result<(), CellsError> {
+        let mut scanned = Vec::new();
+        if let (Some((first, _)), Some((last, _)), true) = (items.first(), items.last(), is_dense) {
+            let (start, end) = (self.key(ITEM_VALUES, first), end_of(&self.key(ITEM_VALUES, last)));
+            scanned = self
+                .rows
+                .scan(&start, &end, items.iter().map(|(_, values)| values.len()).sum())?
+                .value;
+        }
+        let mut scanned = scanned.into_iter();
+        for (key, values) in items {
+            for value in values {
+                // A missing or additional row shifts the scan, and the remaining values are looked up.
+                let row = scanned
+                    .next()
+                    .filter(|(stored, _)| split_value_key(stored) == Some((&key[..], value.dot)));
+                let stored: Option<StoredValue> = match row {
+                    Some((_, row)) => decode(&row).ok(),
+                    None => self.value(key, value.dot)?,
+                };
+                value.bytes = stored.and_then(|(_, bytes)| bytes);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the sums under a prefix. Fails if they are corrupt.
