@@ -11,6 +11,10 @@ use trellis_model::protocols::compare::compare;
 use trellis_model::search::check::Engine;
 use trellis_model::workbench::measure::zones::Zones;
 
+/// A search spends a fifth of its time in glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Model checker for the Trellis protocols. It runs the node's protocol code under every interleaving of messages, message
 /// losses and crashes that a configuration allows.
 #[derive(Parser)]

@@ -14,6 +14,10 @@ use trellis_model::worlds::rows::search::search;
 use trellis_model::worlds::rules::FLAWS;
 use trellis_spec::flaw::Flaw;
 
+/// A search spends a fifth of its time in glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn hold(name: &str) {
     let claim: Claim = claim::find(name).expect("a claim of that name");
     let small: Vec<_> = claim.sizes.iter().filter(|size| size.effort == Effort::Small).collect();

@@ -170,7 +170,7 @@ impl World {
         for (index, column) in state.columns.iter().enumerate() {
             if let Slot::Answered(answer) = &column.slots[op] {
                 let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), answer.clone());
-                debug_assert_eq!(step, Move::Wait, "an answer that moved the attempt ended its round");
+                assert_eq!(step, Move::Wait, "an answer that moved the attempt ended its round");
             }
         }
         coordinator
