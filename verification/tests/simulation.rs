@@ -65,6 +65,15 @@ const SEEDS_TO_NOTICE_MAX: u64 = 40;
 /// Harm that makes runs longer, and that some bugs do not need to show.
 const UNNEEDED: [Field; 2] = [Field::Clocks, Field::Disks];
 
+/// Crashes are the only faults, and the clients contend for two keys.
+fn only_crashes() -> Scale {
+    Scale {
+        keys_max: 2,
+        spared: [Field::Clocks, Field::Disks, Field::Layouts, Field::Links].into(),
+        ..Scale::default()
+    }
+}
+
 fn honest(seed: u64, nodes: usize) -> Run {
     run(Setup::new(seed, nodes))
 }
@@ -157,16 +166,20 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 fn assert_noticed(sabotage: Sabotage, nodes: usize) {
-    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, &[], sabotage, nodes);
+    assert_noticed_at(&Scale::default(), sabotage, nodes);
 }
 
-fn assert_noticed_within(mut seeds: impl Iterator<Item = u64>, spared: &[Field], sabotage: Sabotage, nodes: usize) {
+fn without_unneeded_faults() -> Scale {
+    Scale {
+        spared: UNNEEDED.into(),
+        ..Scale::default()
+    }
+}
+
+fn assert_noticed_at(scale: &Scale, sabotage: Sabotage, nodes: usize) {
     let setup = |seed| Setup {
         sabotage,
-        scale: Scale {
-            spared: spared.iter().copied().collect(),
-            ..Scale::default()
-        },
+        scale: scale.clone(),
         ..Setup::new(seed, nodes)
     };
     let bad = |seed| {
@@ -175,18 +188,18 @@ fn assert_noticed_within(mut seeds: impl Iterator<Item = u64>, spared: &[Field],
         assert_eq!(run.ending, Ending::Regular, "{}\n{}", run.setup, run.faults.join("\n"));
         !run.is_good()
     };
-    assert!(seeds.any(bad), "{sabotage} went unnoticed");
+    assert!((1..=SEEDS_TO_NOTICE_MAX).any(bad), "{sabotage} went unnoticed");
 }
 
 #[test]
 fn rows_that_are_acknowledged_before_they_are_durable_are_noticed() {
-    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::EagerWrites, 3);
+    assert_noticed_at(&without_unneeded_faults(), Sabotage::EagerWrites, 3);
 }
 
 #[test]
 fn reads_of_rows_that_are_not_durable_are_noticed() {
     // Of three nodes, two must show the row and lose it before anybody writes it again, which is rare.
-    assert_noticed(Sabotage::DirtyReads, 1);
+    assert_noticed_at(&only_crashes(), Sabotage::DirtyReads, 1);
 }
 
 #[test]
@@ -207,19 +220,20 @@ fn rows_that_a_new_owner_was_not_given_are_noticed() {
 #[test]
 fn tombstones_that_are_forgotten_too_early_are_noticed() {
     // Nothing is purged when clocks are too far apart.
-    assert_noticed_within(1..=SEEDS_TO_NOTICE_MAX, &UNNEEDED, Sabotage::FalseReports, 3);
+    assert_noticed_at(&without_unneeded_faults(), Sabotage::FalseReports, 3);
 }
 
 #[test]
 fn a_run_that_goes_wrong_is_made_smaller() {
     let setup = |seed| Setup {
-        sabotage: Sabotage::OldCopies,
+        sabotage: Sabotage::LostBatches,
+        // Every way to reduce the scale costs several runs, so it starts small.
         scale: Scale {
-            safety_max_s: 10,
-            spared: UNNEEDED.into(),
-            ..Scale::default()
+            safety_max_s: 4,
+            clients_max: 2,
+            ..only_crashes()
         },
-        ..Setup::new(seed, 3)
+        ..Setup::storm(seed, 3)
     };
     let bad = (1..=SEEDS_TO_NOTICE_MAX)
         .map(|seed| run(setup(seed)))
