@@ -305,9 +305,9 @@ fn in_folder() -> Vec<Obstacle> {
         ),
         obstacle(
             "a newer format",
-            |scene| fs::write(scene.path("node-1/format"), "trellis data folder, format 9\n").unwrap(),
+            |scene| fs::write(scene.path("node-1/format"), "trellis data folder, format 99\n").unwrap(),
             &[
-                "node-1 has format 9",
+                "node-1 has format 99",
                 "this version supports formats up to",
                 "run a newer version",
             ],

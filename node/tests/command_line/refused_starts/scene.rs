@@ -1,5 +1,12 @@
 //! A node whose start is refused, and what is on its disk.
 
+use std::process::Stdio;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::*;
 
 /// Mode, time of change and content of a file.
@@ -26,7 +33,7 @@ impl Scene {
     pub(super) fn run_once(&self) {
         let mut node = self.run();
         node.wait_until_healthy(&format!("http://127.0.0.1:{}", self.s3));
-        assert!(node.stop_by(rustix::process::Signal::TERM).success());
+        assert!(node.stop_by(Signal::TERM).success());
     }
 
     pub(super) fn append(&self, text: &str) {
@@ -70,7 +77,7 @@ impl Scene {
             command = Command::new(copy);
             command.args(arguments).uid(STRANGER).gid(STRANGER);
         }
-        command.output().unwrap()
+        output_in_time(command)
     }
 
     /// Everything below the folder that a start could have changed.
@@ -93,4 +100,16 @@ impl Scene {
         }
         found
     }
+}
+
+/// Runs a command that should exit. A server that starts instead is killed, so that the test fails and does not hang.
+fn output_in_time(mut command: Command) -> Output {
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let pid = Pid::from_child(&child);
+    let (sender, exited) = mpsc::channel();
+    thread::spawn(move || sender.send(child.wait_with_output().unwrap()));
+    exited.recv_timeout(Duration::from_secs(60)).unwrap_or_else(|_| {
+        kill_process(pid, Signal::KILL).unwrap();
+        exited.recv().unwrap()
+    })
 }
