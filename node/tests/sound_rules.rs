@@ -44,12 +44,20 @@ fn the_program_runs_sound_rules_and_no_others() {
 
 /// Guards of replicas as a whole, of which the specification has no function of its own: the model leaves them out where it
 /// puts the rules together, as the node's driver does.
-const OF_THE_DRIVER: [(&str, &str); 2] = [
+const OF_THE_DRIVER: [(&str, &str); 4] = [
     (
         "PullDoesNotWedge",
         "a replica adopts the view of the node that pulls before it answers",
     ),
     ("FloorTakenForReport", "a replica reports the rows that it has on disk"),
+    (
+        "BatchNotDurable",
+        "a replica syncs the changes of items before it responds",
+    ),
+    (
+        "VectorCommittedAlone",
+        "a replica commits its vector and the items in one batch",
+    ),
 ];
 
 #[test]
