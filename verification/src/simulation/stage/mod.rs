@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use trellis_model::worlds::rows::{Asked, Said};
 use trellis_node::cluster::encode;
 use trellis_node::env::Boxed;
-use trellis_node::link::{Lane, LinkError, Message, Network, PeerId};
+use trellis_node::link::{Lane, LinkError, Message, Network, PeerId, VERSION};
 use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_spec::layout::View;
 use trellis_spec::peer::Answer;
@@ -26,6 +26,8 @@ use subject::{Subject, reference, show};
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 /// How often that is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// The link version during a scenario. The model's syncs transfer no K2V items.
+const VERSION_WITHOUT_ITEMS: u16 = 12;
 
 /// See the module. Clones are the same stage.
 #[derive(Clone)]
@@ -119,7 +121,7 @@ impl Stage {
         let of_sync = props.waiting.values_mut().filter(|waiting| waiting.path.0 == syncer);
         for waiting in of_sync.filter(|waiting| !waiting.is_outdated && waiting.view.is_behind(view)) {
             waiting.is_outdated = true;
-            answer(&waiting.tell, Ok(nothing()));
+            answer(&waiting.tell, Ok(response(&Answer::Failed)));
         }
     }
 
@@ -213,9 +215,8 @@ impl Stage {
         let _ = go.map(|go| go.send(()));
     }
 
-    fn declines(&self, message: &Message) -> bool {
-        let subject = &self.props().subject;
-        subject.as_ref().is_some_and(|subject| subject.is_declined(message))
+    fn intercept(&self, message: &Message) -> Option<Answer> {
+        self.props().subject.as_ref()?.intercept(message)
     }
 
     /// Takes a message; tells when it may go on. Nothing: it is none of this stage's.
@@ -268,10 +269,9 @@ pub(crate) fn name(node: usize) -> char {
     ('A'..='Z').nth(node).unwrap_or('?')
 }
 
-/// An answer that says nothing.
-fn nothing() -> Message {
+fn response(answer: &Answer) -> Message {
     Message {
-        head: encode(&Answer::Failed),
+        head: encode(answer),
         body: Bytes::new(),
     }
 }
@@ -296,8 +296,8 @@ impl Network for Wings {
         // The keys of simulated nodes are their numbers, counted from one.
         let path = (at, usize::from(to.0[0]).saturating_sub(1));
         Box::pin(async move {
-            if stage.declines(&message) {
-                return Ok(nothing());
+            if let Some(answer) = stage.intercept(&message) {
+                return Ok(response(&answer));
             }
             let (tell, told) = oneshot::channel();
             let tell: Tell = Arc::new(Mutex::new(Some(tell)));
@@ -321,5 +321,12 @@ impl Network for Wings {
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         self.network.round_trip(to)
+    }
+
+    fn version(&self, _to: PeerId) -> u16 {
+        match self.stage.props().subject {
+            Some(_) => VERSION_WITHOUT_ITEMS,
+            None => VERSION,
+        }
     }
 }

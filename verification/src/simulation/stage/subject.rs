@@ -8,6 +8,7 @@ use trellis_node::cluster::{asked_of_elector, decode, said_by_elector};
 use trellis_node::link::Message;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::{Layout, Partition, Refusal, View};
 use trellis_spec::peer::{Answer, Call, Envelope};
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Placement, RowKey};
@@ -48,15 +49,19 @@ impl Subject {
         }
     }
 
-    /// Is it answered with nothing at once? Syncs of the model pull everything, and nodes do where nobody tells them what they
-    /// need not pull.
-    pub(crate) fn is_declined(&self, message: &Message) -> bool {
-        let Subject::Rows(rows) = self else { return false };
+    /// The response to a request that the model's syncs do not send. If it were delivered, the replica would adopt its view
+    /// earlier than in the model.
+    pub(crate) fn intercept(&self, message: &Message) -> Option<Answer> {
+        let Subject::Rows(rows) = self else { return None };
         let of_block = rows.block.map(|(_, partition)| partition);
-        decode::<Envelope>(&message.head).is_ok_and(|asked| {
-            let is_its = asked.partition == rows.partition || Some(asked.partition) == of_block;
-            is_its && asked.call == Call::Digest(Summed::Everything)
-        })
+        let asked = decode::<Envelope>(&message.head).ok()?;
+        if asked.partition != rows.partition && Some(asked.partition) != of_block {
+            return None;
+        }
+        // Without digests, a sync pulls everything.
+        let digest = (asked.call == Call::Digest(Summed::Everything)).then_some(Answer::Failed);
+        // This request replaces the sync of K2V items with a peer that has none.
+        digest.or_else(|| (asked.call == Call::Leaves(Digest::default())).then(|| Answer::Leaves(None)))
     }
 
     /// What is answered; nothing, if that is not understood yet and will be asked again.
