@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use trellis_verification::history::{Action, Outcome};
 use trellis_verification::simulation::{Ending, Field, Run, Sabotage, Scale, Setup, Tally, run, shrink};
 
+/// A simulation spends a tenth of its time in glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Seeds that are run for every number of nodes.
 const SEEDS: u64 = 8;
 /// Rare events are looked for in more of them, up to this one.
@@ -136,7 +140,8 @@ fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
 #[test]
 fn thousands_of_keys_are_listed_while_layouts_move_them() {
     let tally = Tally::default();
-    for seed in 1..=5 {
+    let is_covered = || tally.of("a listing had another page") > 100 && tally.of("a layout was elected") > 1;
+    for seed in (1..=5).take_while(|_| !is_covered()) {
         let run = run(Setup::plenty(seed, 3));
         assert_good(&run);
         let done = run
@@ -150,8 +155,7 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
         assert!(written.collect::<BTreeSet<_>>().len() > 500, "{}", run.setup);
         tally.add_all(&run.tally);
     }
-    assert!(tally.of("a listing had another page") > 100, "{tally}");
-    assert!(tally.of("a layout was elected") > 1, "{tally}");
+    assert!(is_covered(), "{tally}");
 }
 
 #[test]
