@@ -61,7 +61,7 @@ impl Subject {
         // Without digests, a sync pulls everything.
         let digest = (asked.call == Call::Digest(Summed::Everything)).then_some(Answer::Failed);
         // This request replaces the sync of K2V items with a peer that has none.
-        digest.or_else(|| (asked.call == Call::Leaves(Digest::default())).then(|| Answer::Leaves(None)))
+        digest.or_else(|| (asked.call == Call::Leaves(Digest::default())).then_some(Answer::Leaves(None)))
     }
 
     /// What is answered; nothing, if that is not understood yet and will be asked again.
