@@ -208,7 +208,8 @@ fn reads_of_rows_that_are_not_durable_are_noticed() {
 
 #[test]
 fn rows_that_are_lost_are_noticed() {
-    assert_noticed(Sabotage::LostBatches, 3);
+    // Other replicas usually hide the loss, and a node that has lost a layout may be unable to start.
+    assert_noticed_at(&only_crashes(), Sabotage::LostBatches, 1);
 }
 
 #[test]
