@@ -140,8 +140,7 @@ fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
 #[test]
 fn thousands_of_keys_are_listed_while_layouts_move_them() {
     let tally = Tally::default();
-    let is_covered = || tally.of("a listing had another page") > 100 && tally.of("a layout was elected") > 1;
-    for seed in (1..=5).take_while(|_| !is_covered()) {
+    for seed in 1..=5 {
         let run = run(Setup::plenty(seed, 3));
         assert_good(&run);
         let done = run
@@ -155,7 +154,8 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
         assert!(written.collect::<BTreeSet<_>>().len() > 500, "{}", run.setup);
         tally.add_all(&run.tally);
     }
-    assert!(is_covered(), "{tally}");
+    assert!(tally.of("a listing had another page") > 100, "{tally}");
+    assert!(tally.of("a layout was elected") > 1, "{tally}");
 }
 
 #[test]
