@@ -9,7 +9,7 @@
 
 use std::time::Instant;
 
-use trellis_spec::layout::assign::{Demand, Offer, Past, Placement, Role, ZoneRedundancy, assign, check};
+use trellis_spec::layout::assign::{History, NodeSpec, Placement, Requirements, Role, ZoneRedundancy, assign, check};
 use trellis_spec::quorum::NodeId;
 
 const TIB: u64 = 1 << 40;
@@ -25,12 +25,12 @@ fn main() {
 }
 
 /// Nodes of 1 to 8 TiB in five zones of different size.
-fn cluster(nodes: u64) -> Demand {
+fn cluster(nodes: u64) -> Requirements {
     demand((1..=nodes).map(node).collect(), 256)
 }
 
-fn node(id: u64) -> Offer {
-    Offer {
+fn node(id: u64) -> NodeSpec {
+    NodeSpec {
         node: NodeId(id.wrapping_mul(0x9E37_79B9_7F4A_7C15)),
         zone: ZONES[(id % 7 % 5) as usize].to_owned(),
         role: Role::Storage {
@@ -40,8 +40,8 @@ fn node(id: u64) -> Offer {
     }
 }
 
-fn demand(nodes: Vec<Offer>, partitions: u32) -> Demand {
-    Demand {
+fn demand(nodes: Vec<NodeSpec>, partitions: u32) -> Requirements {
+    Requirements {
         nodes,
         partitions,
         replication_factor: 3,
@@ -50,7 +50,7 @@ fn demand(nodes: Vec<Offer>, partitions: u32) -> Demand {
 }
 
 /// A cluster, and what happens to it.
-fn changes(nodes: u64) -> [(&'static str, Demand); 5] {
+fn changes(nodes: u64) -> [(&'static str, Requirements); 5] {
     let all = cluster(nodes).nodes;
     let without = |dropped: u64| {
         demand(
@@ -62,7 +62,7 @@ fn changes(nodes: u64) -> [(&'static str, Demand); 5] {
         )
     };
     let mut replaced = without(2);
-    replaced.nodes.push(Offer {
+    replaced.nodes.push(NodeSpec {
         zone: node(2).zone,
         ..node(nodes + 1)
     });
@@ -78,21 +78,21 @@ fn changes(nodes: u64) -> [(&'static str, Demand); 5] {
 }
 
 fn time_changes(partitions: u32, nodes: u64) {
-    let first = Demand {
+    let first = Requirements {
         partitions,
         ..cluster(nodes)
     };
-    let before = time("first", &first, &Past::default());
-    let past = Past {
+    let before = time("first", &first, &History::default());
+    let past = History {
         previous: before.replicas,
-        ..Past::default()
+        ..History::default()
     };
     for (name, demand) in changes(nodes) {
-        time(name, &Demand { partitions, ..demand }, &past);
+        time(name, &Requirements { partitions, ..demand }, &past);
     }
 }
 
-fn time(name: &str, demand: &Demand, past: &Past) -> Placement {
+fn time(name: &str, demand: &Requirements, past: &History) -> Placement {
     let (place_ms, placement) = shortest(|| assign(demand, past).unwrap());
     let (check_ms, moves) = shortest(|| check(demand, past, &placement).unwrap().moves());
     println!(

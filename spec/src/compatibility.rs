@@ -12,7 +12,7 @@
 
 use crate::flaw::{Flaw, Rules};
 
-/// When a replica applies the rule to a request.
+/// The point at which a replica applies the rule to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// Before it serves the request.

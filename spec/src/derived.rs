@@ -70,7 +70,7 @@ pub fn version<P: Value, R: Rules>(id: VersionId, copy: Version<P>, agreed: bool
     is_current.then_some(Version { state, ..copy })
 }
 
-/// Who requests the removal of a version that has no replacement.
+/// The party that requests the removal of a version that has no replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
     /// An S3 client, with any permissions.

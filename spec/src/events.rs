@@ -2,10 +2,10 @@
 //!
 //! A row can be changed through any node, and each node delivers the events for its own changes. A node records a
 //! change before it makes it, under an increasing local sequence number, and removes the record after delivery. Before
-//! it delivers an event, it asks every node, including itself, whether an older event is pending there ([`Turn`]). Any
-//! change that a node records after this query is newer, because the queried change has already been acknowledged
-//! (claim C1). The query therefore covers only the records that existed at that time, and continuous writes cannot
-//! delay delivery indefinitely.
+//! it delivers an event, it queries every node, including itself, for an older pending event ([`DeliveryBarrier`]). Any change
+//! that a node records after this query is newer, because the queried change has already been acknowledged (claim C1).
+//! The query therefore covers only the records that existed at that time, and continuous writes cannot delay delivery
+//! indefinitely.
 
 use alloc::collections::BTreeMap;
 
@@ -15,92 +15,125 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::NodeId;
 use crate::stamp::Stamp;
 
-/// What a node has noted of a change of the row.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::DeliveryBarrier as Turn;
+#[doc(hidden)]
+pub use self::OrderQuery as Question;
+#[doc(hidden)]
+pub use self::OrderReply as Answer;
+#[doc(hidden)]
+pub use self::PendingChange as Note;
+#[doc(hidden)]
+pub use self::serve_query as answer;
+
+/// A node's record of a change to the row whose event has not been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Note {
-    /// It was about to be made, under this number; nobody knows yet what became of it.
+pub enum PendingChange {
+    /// The change was recorded under this sequence number, and its outcome is still unknown.
     Unsettled(u64),
-    /// It was made, and is not told yet.
+    /// The change took effect under this stamp.
     Made(Stamp),
 }
 
-/// May this change be told?
+/// A query for pending changes that are older than the change to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Question {
-    /// The change was made under this stamp.
+pub struct OrderQuery {
+    /// The stamp of the change to be delivered.
     pub made: Stamp,
-    /// The last number that counts, as the first answer said; nothing in the first question.
+    /// The highest sequence number to consider, from the node's first reply. `None` in the first query.
     pub noted_by: Option<u64>,
 }
 
-/// What a node says to it.
+/// A node's reply to a [`OrderQuery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Answer {
-    /// Nothing older waits here, nor will it.
+pub enum OrderReply {
+    /// The node has no older pending change, and never will.
     Clear,
-    /// Something does, or may. Later questions name this number.
+    /// An older change is pending, or may be. Later queries carry this sequence number.
     Waits(u64),
 }
 
-/// Answers a question with what is noted of the row; `last` is the last number that the node gave to any change.
-pub fn answer<R: Rules>(question: Question, last: u64, notes: impl IntoIterator<Item = Note>) -> Answer {
-    let noted_by = question.noted_by.unwrap_or(last);
-    let is_older = |note| match note {
-        Note::Unsettled(number) => number <= noted_by && !R::lacks(Flaw::ToldBeforeUnsettled),
-        Note::Made(stamp) => stamp < question.made && !R::lacks(Flaw::ToldBeforeOlder),
+/// Serves a query from the node's pending changes to the row. `last` is the highest sequence number that the node has
+/// assigned to a change of any row.
+pub fn serve_query<R: Rules>(
+    query: OrderQuery,
+    last: u64,
+    pending: impl IntoIterator<Item = PendingChange>,
+) -> OrderReply {
+    let noted_by = query.noted_by.unwrap_or(last);
+    let is_older = |change| match change {
+        PendingChange::Unsettled(number) => number <= noted_by && !R::lacks(Flaw::ToldBeforeUnsettled),
+        PendingChange::Made(stamp) => stamp < query.made && !R::lacks(Flaw::ToldBeforeOlder),
     };
-    if notes.into_iter().any(is_older) {
-        Answer::Waits(noted_by)
+    if pending.into_iter().any(is_older) {
+        OrderReply::Waits(noted_by)
     } else {
-        Answer::Clear
+        OrderReply::Clear
     }
 }
 
-/// Whose turn it is: a change that waits until no node has an older one.
+/// Holds back the event of a change until no node has an older pending change to the same row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Turn {
+pub struct DeliveryBarrier {
     made: Stamp,
     waits_for: BTreeMap<NodeId, Option<u64>>,
 }
 
-impl Turn {
-    /// Of a change that was made under this stamp through the node `me`. All `nodes` may have noted others.
+impl DeliveryBarrier {
+    /// Creates the barrier for a change that the node `me` made under the stamp `made`. `nodes` are all nodes that may
+    /// have recorded changes.
     pub fn new<R: Rules>(made: Stamp, me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        let asked = |node: &NodeId| *node == me || !R::lacks(Flaw::ToldUnasked);
-        let nodes = nodes.into_iter().filter(asked);
-        Turn {
+        let is_queried = |node: &NodeId| *node == me || !R::lacks(Flaw::ToldUnasked);
+        let nodes = nodes.into_iter().filter(is_queried);
+        DeliveryBarrier {
             made,
             waits_for: nodes.map(|node| (node, None)).collect(),
         }
     }
 
-    /// Who has to be asked, and what.
-    pub fn questions(&self) -> impl Iterator<Item = (NodeId, Question)> {
+    /// The nodes that have not reported [`OrderReply::Clear`] yet, each with the query to send to it.
+    pub fn queries(&self) -> impl Iterator<Item = (NodeId, OrderQuery)> {
         let made = self.made;
-        let question = move |(node, noted_by): (&NodeId, &Option<u64>)| {
+        let query = move |(node, noted_by): (&NodeId, &Option<u64>)| {
             (
                 *node,
-                Question {
+                OrderQuery {
                     made,
                     noted_by: *noted_by,
                 },
             )
         };
-        self.waits_for.iter().map(question)
+        self.waits_for.iter().map(query)
     }
 
-    /// A node answered.
-    pub fn hear(&mut self, from: NodeId, answer: Answer) {
-        match (answer, self.waits_for.get_mut(&from)) {
-            (Answer::Clear, _) => _ = self.waits_for.remove(&from),
-            (Answer::Waits(number), Some(noted_by)) => *noted_by = Some(number),
-            (Answer::Waits(_), None) => {}
+    /// Records a node's reply.
+    pub fn on_reply(&mut self, from: NodeId, reply: OrderReply) {
+        match (reply, self.waits_for.get_mut(&from)) {
+            (OrderReply::Clear, _) => _ = self.waits_for.remove(&from),
+            (OrderReply::Waits(number), Some(noted_by)) => *noted_by = Some(number),
+            (OrderReply::Waits(_), None) => {}
         }
     }
 
-    /// Has it come?
-    pub fn has_come(&self) -> bool {
+    /// Whether the event may be delivered.
+    pub fn is_clear(&self) -> bool {
         self.waits_for.is_empty()
+    }
+
+    #[doc(hidden)]
+    pub fn questions(&self) -> impl Iterator<Item = (NodeId, OrderQuery)> {
+        self.queries()
+    }
+
+    #[doc(hidden)]
+    pub fn hear(&mut self, from: NodeId, reply: OrderReply) {
+        self.on_reply(from, reply);
+    }
+
+    #[doc(hidden)]
+    pub fn has_come(&self) -> bool {
+        self.is_clear()
     }
 }
 
@@ -110,17 +143,29 @@ mod tests {
     use crate::flaw::Sound;
 
     #[test]
-    fn what_is_noted_after_the_first_question_keeps_nobody_waiting() {
+    fn changes_recorded_after_the_first_query_do_not_delay_delivery() {
         let (me, other) = (NodeId(1), NodeId(2));
-        let mut turn = Turn::new::<Sound>(Stamp::new(5, 0), me, [other]);
-        let ask = |turn: &mut Turn, last, notes: &[Note]| {
-            let (node, question) = turn.questions().next().expect("a node to ask");
-            turn.hear(node, answer::<Sound>(question, last, notes.iter().copied()));
-            turn.has_come()
+        let mut barrier = DeliveryBarrier::new::<Sound>(Stamp::new(5, 0), me, [other]);
+        let poll = |barrier: &mut DeliveryBarrier, last, pending: &[PendingChange]| {
+            let (node, query) = barrier.queries().next().expect("a node has not reported yet");
+            barrier.on_reply(node, serve_query::<Sound>(query, last, pending.iter().copied()));
+            barrier.is_clear()
         };
-        assert!(!ask(&mut turn, 7, &[Note::Unsettled(7)]));
-        assert!(!ask(&mut turn, 8, &[Note::Unsettled(7), Note::Unsettled(8)]));
-        assert!(!ask(&mut turn, 9, &[Note::Made(Stamp::new(4, 0)), Note::Unsettled(8)]));
-        assert!(ask(&mut turn, 9, &[Note::Unsettled(8), Note::Made(Stamp::new(6, 0))]));
+        assert!(!poll(&mut barrier, 7, &[PendingChange::Unsettled(7)]));
+        assert!(!poll(
+            &mut barrier,
+            8,
+            &[PendingChange::Unsettled(7), PendingChange::Unsettled(8)]
+        ));
+        assert!(!poll(
+            &mut barrier,
+            9,
+            &[PendingChange::Made(Stamp::new(4, 0)), PendingChange::Unsettled(8)]
+        ));
+        assert!(poll(
+            &mut barrier,
+            9,
+            &[PendingChange::Unsettled(8), PendingChange::Made(Stamp::new(6, 0))]
+        ));
     }
 }

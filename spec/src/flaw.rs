@@ -6,17 +6,17 @@
 
 macro_rules! flaws {
     ($($(#[doc = $guard:literal])+ $flaw:ident,)+) => {
-        /// One guard left out. The comment of each names the guard.
+        /// The removal of one guard. The documentation of each variant states the guard that it removes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Flaw {
             $($(#[doc = $guard])+ $flaw,)+
         }
 
         impl Flaw {
-            /// All of them.
+            /// Every flaw, in declaration order.
             pub const ALL: &[Flaw] = &[$(Flaw::$flaw,)+];
 
-            /// The guard that is left out, in a sentence.
+            /// A sentence that states the guard that this flaw removes.
             pub fn guard(self) -> &'static str {
                 match self {
                     $(Flaw::$flaw => concat!($($guard),+).trim(),)+
@@ -29,7 +29,7 @@ macro_rules! flaws {
 flaws! {
     /// A write is acknowledged by a majority of replicas, not by one less.
     WriteBelowQuorum,
-    /// A read asks a majority of replicas, not one less.
+    /// A read queries a majority of replicas, not one less.
     ReadBelowQuorum,
     /// A read whose newest value is not on a majority writes it back first.
     NoWriteBack,
@@ -37,76 +37,76 @@ flaws! {
     WriteBackBelowQuorum,
     /// A value is written back or returned only with its inline body.
     HeadTakenForWhole,
-    /// A blind write with a stamp below a promise is refused.
+    /// An unconditional write with a stamp below a promise is rejected.
     WriteIgnoresPromise,
-    /// A write-back with a stamp below a promise is refused.
+    /// A write-back with a stamp below a promise is rejected.
     WriteBackIgnoresPromise,
-    /// A proposal below a promise is refused.
+    /// A proposal below a promise is rejected.
     AcceptIgnoresPromise,
-    /// A proposal follows promises of a majority, not of one less.
+    /// A proposal needs promises from a majority, not from one replica less.
     PrepareBelowQuorum,
     /// A failed condition is reported only when the value that it failed on is on a majority.
     RefusesUnsettled,
-    /// In strict mode a blind write never gets a second stamp.
+    /// In strict mode, an unconditional write is never retried under a second stamp.
     StrictWriteRetries,
-    /// In available mode accepts of an earlier attempt do not count for a later one.
+    /// In available mode, acknowledgements of an earlier attempt do not count for a later one.
     EarlierMajorityCounts,
     /// A conditional write that has proposed once checks for its own value before it evaluates its condition again.
     ForgetsOwnProposal,
     /// A proposal that another operation may have read and replaced is not repeated.
     RepeatsReplacedProposal,
-    /// A settled value keeps the identity of the operation that made it.
+    /// A settled value keeps the ID of the operation that wrote it.
     SettleRenames,
     /// A settled value is not mistaken for a newer one by operations that proposed a value in the meantime.
     SettledLooksNew,
-    /// A replica never goes back to an older value. Two guards, each enough by itself: what is accepted raises the
-    /// promise too, and every stamp is compared with what is held.
+    /// A replica never reverts to an older value. Two guards, each sufficient: accepting a value also raises the
+    /// promise, and every stamp is compared with the stored ballot.
     GoesBack,
-    /// Pages of a listing are merged before tombstones are left out.
+    /// Pages of a listing are merged before tombstones are removed.
     FilterBeforeMerge,
     /// Rows that differ are repaired before a page is returned.
     ListingWithoutRepair,
     /// Tombstones that differ are repaired too.
     RepairLiveRowsOnly,
-    /// The merge ends at the smallest bound up to which a reply was scanned.
+    /// The merge ends at the smallest bound up to which a replica has scanned.
     MergeBeyondBound,
     /// A page comes from a majority of replicas.
     ListingFromOne,
-    /// A replica with a closed gate refuses object writes.
+    /// A replica with a closed gate rejects object writes.
     GateUnchecked,
     /// The listing counts only replies from replicas whose gate this deletion closed.
     ListBeforeGate,
-    /// A live row that some counted replica shows keeps a bucket from being deleted, on a majority or not.
+    /// A live row on any counted replica prevents the deletion of a bucket, even if it is not on a majority.
     DeletionSkipsSuspects,
-    /// A deletion decides only about a bucket that it claimed last.
+    /// Only the deletion that claimed a bucket last may record a decision.
     DeletionNotOwned,
     /// A request carries the view under which it was sent.
     NoViewOnRequests,
-    /// A replica refuses requests under an older newest layout than its own.
+    /// A replica rejects requests whose newest layout is older than its own.
     ServesOlderHi,
     /// A replica checks its own oldest layout, not only the sender's, and rejects requests under an older one.
     ServesOlderLo,
     /// A replica adopts a request's view before it serves it.
     ViewNotAdopted,
-    /// A pull makes its source adopt the puller's view.
+    /// The source of a pull adopts the view of the node that pulls.
     PullDoesNotWedge,
-    /// A phase needs a majority of every active layout, not of the newest alone.
+    /// A phase needs a majority of every active layout, not only of the newest.
     QuorumOfNewest,
-    /// A phase needs a majority of each active layout, not one of all their nodes.
+    /// A phase needs a majority of each active layout, not a majority of the union of their nodes.
     QuorumOfUnion,
-    /// A read needs a majority of every active layout, not of the oldest alone.
+    /// A read needs a majority of every active layout, not only of the oldest.
     ReadOfOldest,
     /// Replies under an older view are discarded when a coordinator's view advances.
     AnswersKeptAcrossViews,
-    /// A conditional write whose view rises asks for promises again.
+    /// A conditional write requests new promises when its view advances.
     ProposalKeptAcrossViews,
     /// A new owner pulls from a majority of each older active layout, not from one node.
     SyncFromOne,
-    /// A new owner pulls from every older active layout, not from the one before alone.
+    /// A new owner pulls from every older active layout, not only from the previous one.
     SyncSkipsOlder,
-    /// A new owner pulls from a majority of its own layout where no older one is active.
+    /// A new owner pulls from a majority of its own layout if no older layout is active.
     SyncOfNothing,
-    /// A new owner pulls again when its view rises.
+    /// A new owner pulls again when its view advances.
     PullsKeptAcrossViews,
     /// A new owner copies only rows that a majority of each older layout agrees on.
     SyncJoins,
@@ -114,29 +114,29 @@ flaws! {
     SyncIgnoresPromises,
     /// A new owner copies gates with their stamps, so that they can be opened again.
     GateSettled,
-    /// A new owner that a closed gate keeps from settling a row pulls again: its own gate may be an old one.
+    /// A new owner pulls again if a closed gate prevents it from settling a row, because its own gate may be stale.
     GatedRowNotPulledAgain,
     /// A new owner settles the rows that it may not copy, so a promise left by a failed coordinator does not block it.
     SyncNeverSettles,
-    /// A new owner is synced when the whole range was pulled, not the first page of it.
+    /// A new owner is synced only after it has pulled the entire range, not just the first page.
     SyncCutShort,
-    /// A new owner need not pull what a majority of each older layout holds as it does itself, not what one node does.
+    /// A new owner skips only rows on which it agrees with a majority of each older layout, not with just one node.
     ComparedToOne,
-    /// A row with a promise above its value is pulled, though all hold the same.
+    /// A row with a promise above its value is pulled, even if all replicas hold the same value.
     ComparedWithoutPromises,
     /// A layout becomes the oldest active one when a majority of its nodes is synced, not one less.
     RetiresEarly,
-    /// A node that is synced itself is no certificate that a majority is.
+    /// One synced node does not prove that a majority is synced.
     RetiresAlone,
-    /// A layout is retired without waiting for all nodes of the next: a dead one blocks nothing.
+    /// A layout is retired without waiting for every node of the next one, so a failed node blocks nothing.
     RetiresWithAll,
     /// A node drops its rows only when every node of the newest layout is synced.
     DropsEarly,
     /// A node drops its rows only when every older layout is retired.
     DropsUnretired,
-    /// No node comes back to a partition while a layout from before it left is active.
+    /// A node does not rejoin a partition while a layout from before it left is still active.
     ReadmitsAfterGap,
-    /// A candidate gives way to one that may be elected: layouts are not merged, and none is replaced.
+    /// A candidate yields to one that may already be elected, so layouts are never merged or replaced.
     ElectionOverwrites,
     /// Gateways do not vote on layouts, so an offline gateway blocks nothing.
     GatewaysElect,
@@ -150,7 +150,7 @@ flaws! {
     ForcedWaitsForLost,
     /// A layout of which most replicas are lost never becomes the oldest active one.
     ForcedRetiresOnFew,
-    /// A replica without a row rejects stamps that are not above the floor.
+    /// A replica without a row rejects stamps at or below its purge watermark.
     FloorUnchecked,
     /// A tombstone is purged only when every replica holds it, not just a majority.
     ForgetsAfterMajority,
@@ -158,7 +158,7 @@ flaws! {
     NewerTakenForTombstone,
     /// A tombstone is purged only when every replica of every active layout holds it, not just those of the newest.
     ForgetsAskingNewest,
-    /// A replica reports the rows that it holds, and nothing where it holds none, however high its floor.
+    /// A replica reports only the rows that it holds, never its purge watermark in place of a missing row.
     FloorTakenForReport,
     /// Reports that replicas made under an older view are ignored.
     ReportsKeptAcrossViews,
@@ -166,29 +166,29 @@ flaws! {
     ForgetsWhilePulling,
     /// A row with a promise above its tombstone is not purged.
     PromiseForgotten,
-    /// A new owner adopts the floors of the nodes that it pulls from.
+    /// A new owner adopts the purge watermarks of the nodes that it pulls from.
     FloorNotSynced,
-    /// A node that enters a partition serves no requests before it has the floors.
+    /// A node that enters a partition serves no requests before it has the purge watermarks.
     ServesBeforeFloor,
-    /// A conditional write treats an absent row as never written only above the floor.
+    /// A conditional write treats an absent row as never written only above the purge watermark.
     ForgottenTakenForNever,
     /// A value whose condition was evaluated on an absent row may have been evaluated on a purged one.
     BaseIgnoresFloor,
-    /// A reference to a block is durable before the data are.
+    /// A reference to a block is durable before the block's data is.
     DataBeforeReference,
-    /// A replica that was sent no data counts only if verified data are there.
+    /// A replica that was sent only a reference counts only if it already has verified data.
     ReferenceWithoutData,
-    /// A row that names a block follows a majority of every active set of the block.
+    /// A row refers to a block only after a majority of every active replica set has stored the block.
     BlockNewestSetOnly,
-    /// No stamp later than a version's `until` carries it.
+    /// A version is never proposed under a stamp later than its `until`.
     ProposedBeyondUntil,
-    /// A version is dead only when something else is chosen under a ballot after its `until`.
+    /// A version is dead only when another value is chosen under a ballot after its `until`.
     DroppedWithoutFence,
     /// Parts of an aborted upload are dead only when the object's row is settled above every recorded stamp.
     UploadDecidesAlone,
     /// A new owner of blocks pulls references from a majority.
     BlockSyncFromOne,
-    /// A new owner of blocks is synced only with the data of the references that it pulled.
+    /// A new owner of blocks is synced only when it has the data for the references that it pulled.
     BlockSyncedWithoutData,
     /// The contents of a bucket are dead when its deletion is decided, not when it starts.
     BucketGoneWhenClaimed,
@@ -201,7 +201,7 @@ flaws! {
     ToldBeforeUnsettled,
     /// Delivery waits for an earlier change whose event has not been delivered yet.
     ToldBeforeOlder,
-    /// A listing skips tombstones where a majority holds the same ones, not wherever it holds nothing live.
+    /// A listing skips tombstones only if a majority holds the same ones, not whenever a majority has no live row.
     SkipWithoutDigest,
     /// Usage is exact when a majority of the replicas agrees, not one replica less.
     UsageBelowQuorum,
@@ -317,7 +317,7 @@ flaws! {
     UnversionedReadTrusted,
     /// An unversioned conditional write is not acknowledged if any replica reports a versioned gate.
     UnversionedSwapTrusted,
-    /// A gate with versioning enabled rejects changes from a coordinator that takes it to be suspended.
+    /// A gate with versioning enabled rejects changes from a coordinator that assumes versioning is suspended.
     SuspendedWriteAdmitted,
     /// The null version is locked only after every replica has adopted the gate and holds the same null version.
     NullVersionLockedOnQuorum,
@@ -351,7 +351,7 @@ flaws! {
     VectorPurgedWithItem,
     /// A replica accepts a dot again if its value row exists but its entry was lost.
     LostValueTakenForReplaced,
-    /// The source of a sync reports the values that it has lost, so that they are not taken for replaced.
+    /// The source of a sync reports the values that it has lost, so that they are not treated as replaced.
     LostValueNotReported,
     /// The vector and the item's rows are committed in one transaction.
     VectorCommittedAlone,
@@ -484,11 +484,11 @@ flaws! {
     OfflineServesProposal,
     /// A session read returns a local value only if its ballot is at least that of the token.
     TokenBallotIgnored,
-    /// A session read asks a quorum if the replica has no row.
+    /// A session read queries a quorum if the replica has no row.
     SessionTrustsMissingRow,
-    /// After a read that found no row, the session's next read asks a quorum.
+    /// After a read that found no row, the session's next read queries a quorum.
     MissingRowResetsToken,
-    /// A read of a content-addressed object asks a quorum if the replica does not have the object.
+    /// A read of a content-addressed object queries a quorum if the replica does not have the object.
     ImmutableMissTrusted,
     /// The matches of a chunk count only if a majority reports that chunk, not one replica less.
     SearchBelowQuorum,
@@ -566,15 +566,15 @@ flaws! {
     BackwardJumpAccepted,
 }
 
-/// Which guards are left out.
+/// Selects the guards that are removed from the protocols.
 pub trait Rules:
     Clone + Copy + core::fmt::Debug + Default + PartialEq + Eq + PartialOrd + Ord + core::hash::Hash
 {
-    /// Is the guard that `flaw` names left out?
+    /// Whether the guard that `flaw` names is removed.
     fn lacks(flaw: Flaw) -> bool;
 }
 
-/// The rules as they are meant, and as the node runs them.
+/// The correct protocols, with every guard in place. The node runs these rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sound;
 

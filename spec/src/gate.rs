@@ -17,8 +17,8 @@
 //!
 //! Only objects are listed; incomplete uploads are deleted with the bucket. A completion writes its object through the
 //! gate like any other write, so either the deletion finds the object or a majority of gates rejects it. Once the
-//! bucket's row records the deletion, and no earlier, everything in the bucket [is over](is_over), regardless of the
-//! state of its upload rows, which can no longer change.
+//! bucket's row records the deletion, and no earlier, everything in the bucket [is dead](contents_are_dead), regardless
+//! of the state of its upload rows, which can no longer change.
 //!
 //! A gate is written under the ballot of the bucket row state that it reflects. That ballot increases with every
 //! change, so a delayed message from a superseded deletion cannot override the decision of a newer one.
@@ -28,15 +28,16 @@
 //! The gate also reflects the bucket's versioning state, because coordinators work from a cached bucket row.
 //!
 //! - A versioned request carries the gate that its coordinator derived from the bucket's row. A replica
-//!   [adopts](GateState::adopted) that gate if it is newer, so every replica that has served such a request has a versioned
-//!   gate, which it never loses.
+//!   [adopts](GateState::adopted) that gate if it is newer, so every replica that has served such a request has a
+//!   versioned gate, which it never loses.
 //! - A versioned gate [rejects](Gate::refuses_unversioned) unversioned writes to objects, and
-//!   [invalidates](Gate::invalidates_unversioned_read) the unversioned reads that encounter it. The coordinator then reads the
-//!   bucket's row again. An unversioned conditional write that [encounters](Gate::invalidates_unversioned_swap) it has an
-//!   unknown outcome.
+//!   [invalidates](Gate::invalidates_unversioned_read) the unversioned reads that encounter it. The coordinator then
+//!   reads the bucket's row again. An unversioned conditional write that
+//!   [encounters](Gate::invalidates_unversioned_swap) it has an unknown outcome.
 //! - A gate with versioning enabled [rejects](GateState::refuses_versioned) changes that assume it is suspended.
-//! - A stale coordinator can still leave a null version on a minority, which later replaces the previous null version. Before
-//!   the null version is locked, the key is therefore reconciled on [every replica](null_lock_needs_all_replicas).
+//! - A stale coordinator can still leave a null version on a minority, which later replaces the previous null version.
+//!   Before the null version is locked, the key is therefore reconciled on [every
+//!   replica](null_lock_needs_all_replicas).
 //! - A replica that joins later [stores the gates](crate::layout::Sync::entering) before it serves a request, and no
 //!   [read](crate::register::Read) carries a value from one quorum to another.
 
@@ -50,12 +51,22 @@ use crate::stamp::Stamp;
 
 pub use crate::row::Gate;
 
-/// A gate as one replica holds it.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::DeletionDecision as Fate;
+#[doc(hidden)]
+pub use self::GateOutcome as Held;
+#[doc(hidden)]
+pub use self::SwapOutcome as Swapped;
+#[doc(hidden)]
+pub use self::contents_are_dead as is_over;
+
+/// A gate as stored on one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GateState {
-    /// Open or closed.
+    /// Whether the gate is open, and the bucket's versioning state.
     pub gate: Gate,
-    /// The ballot of the bucket row's state that it follows.
+    /// The ballot of the bucket row state that the gate reflects.
     pub ballot: Stamp,
 }
 
@@ -129,7 +140,8 @@ pub fn null_lock_needs_all_replicas<R: Rules>() -> bool {
 }
 
 impl GateState {
-    /// Does an answer of a replica with this gate count for the listing of the deletion that closed it under `ballot`?
+    /// Whether a reply from a replica with this gate counts for the listing of the deletion that closed gates under
+    /// `ballot`.
     pub fn counts_for<R: Rules>(self, ballot: Stamp) -> bool {
         (self.gate.is_closed() && self.ballot == ballot) || R::lacks(Flaw::ListBeforeGate)
     }
@@ -146,62 +158,64 @@ impl GateState {
     }
 }
 
-/// What a deletion does next. The driver runs each as an operation on the registers named.
+/// The next action of a bucket deletion. The driver runs it as a register operation or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DeletionStep {
-    /// Compare-and-swap the bucket row from active to deleting, in the name of this deletion. A deletion that finds
-    /// another one there takes over from it.
+    /// Change the bucket's row from active to deleting by compare-and-swap, and record this deletion as the owner. If
+    /// another deletion owns the row, take it over.
     Claim,
-    /// Write the gate under this ballot, once: a replica that holds a newer one refuses.
+    /// Write the gate under this ballot, without retrying under a higher one. A replica with a newer gate rejects the
+    /// write.
     SetGate(GateState),
-    /// List the bucket for a live row, counting only answers whose gate was closed under this ballot. Suspects are not
-    /// read again: [`Page::emptiness`](crate::listing::Page::emptiness) judges what was counted.
+    /// List the bucket to find a live row, counting only replicas whose gate was closed under this ballot. Rows on
+    /// which the replicas disagree are not read again: [`Page::emptiness`](crate::listing::Page::emptiness) evaluates
+    /// the counted replies.
     List(Stamp),
-    /// Compare-and-swap the bucket row from deleting in the name of this deletion to this.
-    Decide(Fate),
-    /// Nothing more.
+    /// Record this decision in the bucket's row by compare-and-swap, provided that this deletion still owns the row.
+    Decide(DeletionDecision),
+    /// The deletion has finished.
     Done(DeletionOutcome),
 }
 
-/// What becomes of a bucket.
+/// The state to which a deletion changes the bucket's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Fate {
-    /// It holds objects: active again.
+pub enum DeletionDecision {
+    /// The bucket contains objects, and becomes active again.
     Active,
-    /// It is empty: gone for good.
+    /// The bucket is empty, and is deleted permanently.
     Deleted,
 }
 
-/// How a deletion ended.
+/// The result of a bucket deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DeletionOutcome {
     /// The bucket is deleted; its name may be removed.
     Deleted,
-    /// It holds objects and is open again.
+    /// The bucket contains objects, and accepts writes again.
     NotEmpty,
-    /// Another deletion took over. Nothing was decided here.
+    /// Another deletion took over before this one recorded a decision.
     Overtaken,
 }
 
-/// What came of a compare-and-swap on the bucket row.
+/// The result of a compare-and-swap on the bucket's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Swapped {
-    /// It is done, under this ballot.
+pub enum SwapOutcome {
+    /// The row was changed under this ballot.
     Under(Stamp),
-    /// The row was not as expected.
+    /// The row did not have the expected value.
     Lost,
 }
 
-/// What a listing of the bucket showed.
+/// Whether a listing found the bucket empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Emptiness {
-    /// No live row.
+    /// The listing found no live row.
     Empty,
-    /// At least one.
+    /// The listing found at least one live row.
     Live,
 }
 
-/// The deletion of one bucket, as its coordinator sees it.
+/// The coordinator's state machine for the deletion of one bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Deletion {
     /// The bucket row is being claimed.
@@ -211,16 +225,16 @@ pub enum Deletion {
     Closing(Stamp),
     /// The bucket is being listed.
     Listing(Stamp),
-    /// The bucket row is being decided.
-    Deciding(Fate),
+    /// The decision is being written to the bucket's row.
+    Deciding(DeletionDecision),
     /// The gate is being opened again under the decision's ballot.
     Opening(Stamp),
-    /// It is over.
+    /// The deletion has finished.
     Over(DeletionOutcome),
 }
 
 impl Deletion {
-    /// What to do now.
+    /// The next action.
     pub const fn step(&self) -> DeletionStep {
         match *self {
             Deletion::Claiming => DeletionStep::Claim,
@@ -238,30 +252,32 @@ impl Deletion {
         }
     }
 
-    /// A claim or a decision was tried on the bucket row.
-    pub fn on_swapped(self, swapped: Swapped) -> Self {
+    /// Handles the result of writing the claim or the decision to the bucket's row.
+    pub fn on_swapped(self, swapped: SwapOutcome) -> Self {
         match (self, swapped) {
-            (_, Swapped::Lost) => Deletion::Over(DeletionOutcome::Overtaken),
-            (Deletion::Claiming, Swapped::Under(ballot)) => Deletion::Closing(ballot),
-            (Deletion::Deciding(Fate::Active), Swapped::Under(ballot)) => Deletion::Opening(ballot),
-            (Deletion::Deciding(Fate::Deleted), Swapped::Under(_)) => Deletion::Over(DeletionOutcome::Deleted),
+            (_, SwapOutcome::Lost) => Deletion::Over(DeletionOutcome::Overtaken),
+            (Deletion::Claiming, SwapOutcome::Under(ballot)) => Deletion::Closing(ballot),
+            (Deletion::Deciding(DeletionDecision::Active), SwapOutcome::Under(ballot)) => Deletion::Opening(ballot),
+            (Deletion::Deciding(DeletionDecision::Deleted), SwapOutcome::Under(_)) => {
+                Deletion::Over(DeletionOutcome::Deleted)
+            }
             (Deletion::Closing(_) | Deletion::Listing(_) | Deletion::Opening(_) | Deletion::Over(_), _) => self,
         }
     }
 
-    /// A majority holds the gate as it was to be, or a newer one stood in the way.
-    pub fn on_gate(self, held: Held) -> Self {
+    /// Handles the result of writing the gate.
+    pub fn on_gate(self, held: GateOutcome) -> Self {
         match (self, held) {
-            (Deletion::Closing(_), Held::Newer) => Deletion::Over(DeletionOutcome::Overtaken),
-            (Deletion::Closing(ballot), Held::Set) => Deletion::Listing(ballot),
-            // Opened here or by somebody newer: either way this deletion has decided.
+            (Deletion::Closing(_), GateOutcome::Newer) => Deletion::Over(DeletionOutcome::Overtaken),
+            (Deletion::Closing(ballot), GateOutcome::Set) => Deletion::Listing(ballot),
+            // The decision is already recorded, whether this write or a newer one set the gate.
             (Deletion::Opening(_), _) => Deletion::Over(DeletionOutcome::NotEmpty),
             (Deletion::Claiming | Deletion::Listing(_) | Deletion::Deciding(_) | Deletion::Over(_), _) => self,
         }
     }
 
-    /// The view rose: replicas that came with it must close their gates before they can be counted, so the gate is
-    /// closed once more, by the same write.
+    /// Handles a view change. New replicas must close their gates before they can be counted, so the write that closes
+    /// the gate is repeated under the same ballot.
     pub fn on_view(self) -> Self {
         match self {
             Deletion::Listing(ballot) => Deletion::Closing(ballot),
@@ -270,27 +286,27 @@ impl Deletion {
         }
     }
 
-    /// The listing is complete.
+    /// Handles the result of the listing.
     pub fn on_listed(self, emptiness: Emptiness) -> Self {
         match (self, emptiness) {
-            (Deletion::Listing(_), Emptiness::Empty) => Deletion::Deciding(Fate::Deleted),
-            (Deletion::Listing(_), Emptiness::Live) => Deletion::Deciding(Fate::Active),
+            (Deletion::Listing(_), Emptiness::Empty) => Deletion::Deciding(DeletionDecision::Deleted),
+            (Deletion::Listing(_), Emptiness::Live) => Deletion::Deciding(DeletionDecision::Active),
             (Deletion::Claiming | Deletion::Closing(_) | Deletion::Deciding(_) | Deletion::Opening(_), _) => self,
             (Deletion::Over(_), _) => self,
         }
     }
 }
 
-/// What a deletion is told: its methods, as values.
+/// An input to a [`Deletion`]. Each variant corresponds to one of its methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletionInput {
-    /// What came of the compare-and-swap.
-    Swapped(Swapped),
-    /// What became of writing the gate.
-    Gate(Held),
-    /// The view rose.
+    /// A compare-and-swap on the bucket's row has finished.
+    Swapped(SwapOutcome),
+    /// A write of the gate has finished.
+    Gate(GateOutcome),
+    /// The view has advanced.
     View,
-    /// What the listing showed.
+    /// The listing has finished.
     Listed(Emptiness),
 }
 
@@ -308,9 +324,10 @@ impl Machine<DeletionInput> for Deletion {
     }
 }
 
-/// Is everything over that was ever in a bucket whose row, read linearizably, says this? A bucket that is being deleted may
-/// turn out to hold an object, whose upload was completed before the gates closed, and then it stays.
-pub fn is_over<R: Rules>(state: &BucketState) -> bool {
+/// Whether all contents of a bucket are garbage, given its `state` from a linearizable read. A deletion in progress is
+/// not enough: it may still find an object whose upload was completed before the gates closed, and the bucket then
+/// remains.
+pub fn contents_are_dead<R: Rules>(state: &BucketState) -> bool {
     match state {
         BucketState::Active => false,
         BucketState::Deleting { .. } => R::lacks(Flaw::BucketGoneWhenClaimed),
@@ -318,16 +335,16 @@ pub fn is_over<R: Rules>(state: &BucketState) -> bool {
     }
 }
 
-/// May the deletion `me` decide about a bucket that the deletion `owner` claimed last?
+/// Whether the deletion `me` may record its decision for a bucket that the deletion `owner` claimed last.
 pub fn may_decide<R: Rules>(owner: OpId, me: OpId) -> bool {
     owner == me || R::lacks(Flaw::DeletionNotOwned)
 }
 
-/// What became of writing a gate.
+/// The result of writing a gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Held {
-    /// A majority holds it.
+pub enum GateOutcome {
+    /// A majority has stored the gate.
     Set,
-    /// Some replica holds a newer one.
+    /// Some replica has a newer gate.
     Newer,
 }

@@ -140,10 +140,10 @@ impl History {
     }
 }
 
-/// What a peer remembers after a report by an incarnation whose log ended at `opened_at` when it started.
+/// The position that a peer stores after a report by an incarnation whose log ended at `opened_at` when it started.
 ///
-/// Fails with the remembered commit if another incarnation has reported more. This detects two processes that run on copies of
-/// one directory, and is the only check between a node and a peer of which one runs an earlier release.
+/// Fails with the remembered commit if another incarnation has reported more. This detects two processes that run on
+/// copies of one directory, and is the only check between a node and a peer of which one runs an earlier release.
 pub fn remember(held: Option<Position>, reported: Position, opened_at: u64) -> Result<Position, u64> {
     let known = match held {
         Some(held) if held.incarnation == reported.incarnation => held.commits,

@@ -73,7 +73,7 @@ impl Admission {
     }
 }
 
-/// How a write ended, as far as its writer knows.
+/// The outcome of a write, as far as its writer can determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteEnd {
     /// It was never proposed, or a majority has decided it.

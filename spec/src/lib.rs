@@ -1,14 +1,15 @@
 //! The Trellis protocols as pure state machines.
 //!
-//! Trellis stores every row in a replicated register, on the replicas that a layout assigns to the row's partition.
-//! This crate specifies those protocols. It reads no clock, draws no random numbers and performs no I/O: time,
-//! identifiers and messages are inputs. The model checker and the node run exactly this code.
+//! Trellis stores metadata in *rows*. Each row is a replicated register, on the replicas that a *layout* assigns to the
+//! row's partition. This crate specifies those protocols. It reads no clock, draws no random numbers and performs no
+//! I/O: time, identifiers and messages are inputs. The model checker and the node run exactly this code.
 //!
 //! The crate has three kinds of component:
 //!
 //! - A *rule* is a pure function that a replica applies to a row ([`register::Cell::serve`]).
 //! - An *attempt* is one operation in flight on its coordinator ([`register::Write`], [`register::Read`],
-//!   [`register::Conditional`]). It consumes events and returns the next action.
+//!   [`register::Conditional`]). It consumes events and returns the next action, which a *driver* in the node or the
+//!   model performs.
 //! - *Knowledge* is a node's durable information about layouts ([`layout::Knowledge`]). It only grows, and its *view*
 //!   of a partition ([`layout::View`]) accompanies every request.
 //!
@@ -33,6 +34,8 @@
 //! | [`compatibility`] | Rejection of peers that cannot read the stored rows | `older-peers` |
 //! | [`incarnation`] | Rejection of a data directory that is an older copy | `stale-copy` |
 //! | [`date`] | The date by which deletions are due | `date` |
+//! | [`key_deletion`] | Deletion of encryption keys | `key-deletion` |
+//! | [`derived`] | Replacement of corrupt rows | `derived-rows` |
 //! | [`digest`] | Anti-entropy | |
 //!
 //! # Fault model
@@ -40,6 +43,20 @@
 //! Messages can be lost, duplicated, delayed and reordered. A node can pause or crash at any point, and restarts with
 //! its durable state. Nodes are not malicious. Consistency does not depend on clocks, and expiry tolerates a minority
 //! of wrong ones. Progress requires a majority of every active layout.
+//!
+//! # Reading the code
+//!
+//! A condition of the form `R::lacks(Flaw::...)` is always false in the node. The model uses it to remove one guard,
+//! and to show that a claim then fails ([`flaw`]).
+//!
+//! | Name in the code | Meaning |
+//! |---|---|
+//! | stamp, ballot | A unique, totally ordered version number ([`stamp`]), which also serves as a Paxos proposal number. |
+//! | head | A value without its inline body. A value is *whole* if no inline body is missing. |
+//! | `floor` | The purge watermark of a partition on one replica ([`tombstone`]). To *forget* a tombstone is to purge it. |
+//! | `until` | The time of the last stamp under which a value may be proposed, in microseconds ([`block`]). |
+//! | dead | Proven never to be current again, so that the data can be collected ([`block::Dead`]). |
+//! | patience | The timeout after which a coordinator stops waiting for slow replicas. |
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]

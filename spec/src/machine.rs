@@ -1,13 +1,13 @@
 //! The common interface of all state machines.
 //!
 //! A machine consumes inputs and returns the next action. Both are plain values, so one driver can run many machines,
-//! one recorder can trace them ([`crate::trace::Watched`]), and a trace can be replayed.
+//! one recorder can trace them ([`crate::trace::Recorded`]), and a trace can be replayed.
 
-/// A state machine, as far as it is told things of this type.
+/// A state machine that accepts inputs of type `I`. One machine can accept several input types.
 pub trait Machine<I> {
-    /// What it says.
+    /// The output, usually the next action for the driver.
     type Step;
 
-    /// Is told something, and says what to do next.
+    /// Consumes one input and returns the next action.
     fn on(&mut self, input: I) -> Self::Step;
 }

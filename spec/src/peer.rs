@@ -1,9 +1,9 @@
-//! The requests ([`Call`]) and replies ([`Answer`]) between nodes, and the rule for a row request, [`serve_row`], which
-//! checks the gate, then the clock, and then applies the register's rule.
+//! The requests ([`Call`]) and replies ([`CallReply`]) between nodes, and the rule for a row request, [`serve_row`],
+//! which checks the gate, then the clock, and then applies the register's rule.
 //!
 //! A request identifies a partition and carries the sender's view. It is served only if it passes epoch fencing
-//! ([`Footing::admit`](crate::layout::Footing::admit)). The result specifies what must be durable before the reply is
-//! sent.
+//! ([`FencingState::admit`](crate::layout::FencingState::admit)). The result specifies what must be durable before the
+//! reply is sent.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,12 +11,12 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::block;
-use crate::digest::comparison::Summed;
+use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Digest, Extent, Tree};
 use crate::flaw::Rules;
 use crate::gate::GateState;
 use crate::layout::{self, Admitted, Knowledge, LayoutMark, Partition, Refusal, View};
-use crate::listing::{Deleted, Scanned};
+use crate::listing::{Scanned, TombstoneRun};
 use crate::local;
 use crate::quorum::NodeId;
 use crate::register::{Cell, Purpose, Reply, Request, Served, Value};
@@ -27,103 +27,108 @@ use crate::stamp::Stamp;
 use crate::version;
 use crate::version::page::{CurrentPage, VersionsPage};
 
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::CallReply as Answer;
+
 /// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Envelope {
-    /// The partition it is about.
+    /// The partition that the request concerns.
     pub partition: Partition,
     /// The sender's view of that partition.
     pub view: View,
-    /// Which layout the sender takes for the newest of this view: where layouts were forced, a number may be that of two.
+    /// Identifies the newest layout of `view` by its content. After a forced layout, two different layouts can have the
+    /// same version number.
     pub newest: LayoutMark,
-    /// What is asked.
+    /// The request.
     pub call: Call,
 }
 
-/// What a node asks another.
+/// The operation that one node requests from another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Call {
-    /// About one row.
+    /// A register request for one row.
     Row {
-        /// The row.
+        /// The row's key.
         key: RowKey,
-        /// The gate that an object write must pass.
+        /// The key of the gate that an object write must pass.
         gate: Option<RowKey>,
-        /// What is asked.
+        /// The request.
         request: Request<Row>,
     },
-    /// For the rows of a range.
+    /// Requests the rows in a range.
     Scan {
         /// The first key, inclusive.
         from: RowKey,
         /// The end, exclusive.
         to: RowKey,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: u32,
-        /// The gate to report.
+        /// The key of the gate to report.
         gate: Option<RowKey>,
     },
-    /// To keep the block that travels behind this message, and this reference to it. Reference first, then data, then
-    /// the answer.
+    /// Stores the block in the body of this message, and this reference to it. The replica persists the reference, then
+    /// the data, and then replies.
     StoreBlock(BlockReference),
-    /// To keep this reference to a block, if its data is there and right.
+    /// Stores a reference to a block. It succeeds only if the replica already has verified data for the block.
     ReferBlock(BlockReference),
-    /// For a block.
+    /// Requests the data of a block.
     FetchBlock(BlockName),
-    /// For the rows of the partition, by a new owner, or by one that may lack some.
+    /// Requests the rows of the partition, for a new owner or for a replica that may be missing some.
     Pull {
-        /// Which of them.
+        /// The part of the partition to return.
         extent: Extent,
-        /// The first key; nothing: from the beginning.
+        /// The first key; `None` starts at the beginning.
         from: Option<RowKey>,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: u32,
     },
-    /// For the root of the tree of what the node holds of the partition.
-    Digest(Summed),
-    /// For the leaves of the tree whose root the node told just now.
+    /// Requests the root of the hash tree over the node's replica of the partition.
+    Digest(DigestScope),
+    /// Requests the leaves of the tree with this root, which the node has just reported.
     Leaves(Digest),
-    /// For the references of the partition, by a new owner, or by one that may lack some.
+    /// Requests the block references of the partition, for a new owner or for a replica that may be missing some.
     PullReferences {
-        /// Which of them.
+        /// The part of the partition to return.
         extent: Extent,
-        /// Those after this one; nothing: from the beginning.
+        /// The reference after which to start; `None` starts at the beginning.
         after: Option<(BlockName, VersionId)>,
-        /// At most so many.
+        /// The maximum number of references.
         limit: u32,
     },
-    /// For the ballots of what the node holds of these rows, by one that would forget their tombstones.
+    /// Requests the ballots of these rows, so that the sender can decide whether their tombstones may be purged.
     Report(Vec<RowKey>),
-    /// To forget these tombstones. Every replica reported under the view of this message that it holds exactly
-    /// these ([`Reports`](crate::tombstone::Reports)).
+    /// Purges these tombstones. Every replica has reported exactly these ballots under the view of this message
+    /// ([`Reports`](crate::tombstone::Reports)).
     Forget(Vec<(RowKey, Stamp)>),
-    /// For a part of a block's data.
+    /// Requests a byte range of a block.
     FetchWithin {
         /// The block.
         block: BlockName,
-        /// Its first byte.
+        /// The offset of the first byte, inclusive.
         from: u32,
-        /// The byte after its last.
+        /// The end offset, exclusive.
         to: u32,
     },
-    /// For what a listing shows of the objects of a range.
+    /// Requests the listing fields ([`Summary`]) of the objects in a range.
     Summarize {
         /// The first key, inclusive.
         from: RowKey,
         /// The end, exclusive.
         to: RowKey,
-        /// At most so many objects; tombstones between them are told and do not count.
+        /// The maximum number of objects. Tombstones between them are returned too, and do not count towards the limit.
         limit: u32,
-        /// The gate to report.
+        /// The key of the gate to report.
         gate: Option<RowKey>,
     },
-    /// For the tombstones that a range begins with.
+    /// Requests the length and digest of the run of tombstones at the start of a range.
     Skip {
         /// The first key, inclusive.
         from: RowKey,
         /// The end, exclusive.
         to: RowKey,
-        /// At most so many.
+        /// The maximum number of tombstones.
         limit: u64,
     },
     /// A request about one key of a versioned bucket.
@@ -176,8 +181,9 @@ pub struct KeyRange {
 }
 
 impl Call {
-    /// Must a node know its floor before it serves this ([`is_open`](layout::is_open))? A node that pulls is told what
-    /// there is; blocks are identified by their names.
+    /// Whether a node must have the partition's purge watermark before it serves this call
+    /// ([`is_open`](layout::is_open)). Pulls and digests do not need it, because they only report the stored state, and
+    /// blocks are identified by their hashes.
     pub fn needs_floor(&self) -> bool {
         match self {
             Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => true,
@@ -192,77 +198,77 @@ impl Call {
     }
 }
 
-/// What a node answers. What it tells of is durable.
+/// A node's reply to a [`Call`]. All state that it reports is durable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Answer {
-    /// To `Row`.
+pub enum CallReply {
+    /// The reply to `Row`.
     Row {
-        /// What the row's replica says.
+        /// The register's reply.
         reply: Reply<Row>,
-        /// The gate that was named, in the same snapshot. A majority of reads meets it closed once a bucket is deleted,
-        /// so that a reader who still takes the bucket for alive finds out.
+        /// The requested gate, from the same snapshot as the row. Once a bucket is deleted, every read quorum includes
+        /// a closed gate, so a reader with a stale cached bucket detects the deletion.
         gate: Gate,
     },
-    /// To `Scan`.
+    /// The reply to `Scan`.
     Scanned(Scanned<RowKey, Row>),
-    /// To `StoreBlock` and `ReferBlock`: reference and verified data are on disk.
+    /// The reply to `StoreBlock` and `ReferBlock` if the reference and verified data are on disk.
     Stored,
-    /// To `ReferBlock`: the data is not here.
+    /// The reply to `ReferBlock` if the replica does not have the data.
     NeedData,
-    /// To `FetchBlock` and `FetchWithin`: it travels behind this message.
+    /// The reply to `FetchBlock` and `FetchWithin`. The data is the body of this message.
     Block,
-    /// To the same: it is not here.
+    /// The reply to `FetchBlock` and `FetchWithin` if the replica does not have the block.
     NoBlock,
-    /// To `Pull`: heads of rows.
+    /// The reply to `Pull`. The rows have no inline bodies.
     Pulled(layout::Pulled<RowKey, Row>),
-    /// To `Digest`.
+    /// The reply to `Digest`.
     Digest {
-        /// Equal for nodes that hold the same.
+        /// The root digest, which is equal on replicas with equal contents.
         root: Digest,
-        /// Of rows: no tombstone above it was forgotten.
+        /// For a partition of rows, the purge watermark.
         floor: Stamp,
     },
-    /// To `Leaves`. Nothing: the node remembers no such tree any more.
+    /// The reply to `Leaves`; `None` if the node no longer has that tree cached.
     Leaves(Option<Tree>),
-    /// To `PullReferences`.
+    /// The reply to `PullReferences`.
     References {
-        /// In order.
-        found: Vec<block::Pulled>,
-        /// Where to go on, if there are more.
+        /// The references, in order.
+        found: Vec<block::PulledReference>,
+        /// The position from which to continue, if there are more references.
         next: Option<(BlockName, VersionId)>,
     },
-    /// To `Report`: of each row the ballot, zero for nothing, in the order in which they were asked for. A floor is not
-    /// counted for a row: other rows may have raised it, and a copy that is on its way into the node does not ask it.
+    /// The reply to `Report`: the ballot of each row in request order, or zero for a missing row. The purge watermark
+    /// does not stand in for a missing row; see [`report`](crate::tombstone::report).
     Reported(Vec<Stamp>),
-    /// To `Forget`: how many were forgotten. The others are something else by now, or have to stay.
+    /// The reply to `Forget`: the number of tombstones purged. The other rows have changed since, or must be kept.
     Forgotten(u32),
-    /// The request was not looked at.
+    /// Epoch fencing rejected the request before it was served.
     Refused(Refusal),
-    /// The disk is too full for this. Nothing was changed.
+    /// The disk is too full for this request. Nothing was changed.
     Full,
-    /// This node cannot serve now. Nothing that was asked for is known to have happened.
+    /// The node cannot serve the request now. The sender must not assume that it took effect.
     Failed,
-    /// To `Summarize`.
+    /// The reply to `Summarize`.
     Summaries(Scanned<RowKey, Summary>),
-    /// To `Skip`.
-    Deleted(Deleted<RowKey>),
-    /// To `Key`.
+    /// The reply to `Skip`.
+    Deleted(TombstoneRun<RowKey>),
+    /// The reply to `Key`.
     Key {
         /// The response.
         response: version::Response<Object>,
         /// The replica's gate.
         gate: Gate,
     },
-    /// To `ListCurrent`.
+    /// The reply to `ListCurrent`.
     Current(CurrentPage),
-    /// To `ListVersions`.
+    /// The reply to `ListVersions`.
     Versions {
         /// The page.
         page: VersionsPage<Summary>,
         /// The replica's gate.
         gate: Gate,
     },
-    /// To `Items`. The response is the body of this message.
+    /// The reply to `Items`. The response is the body of this message.
     Items {
         /// The replica's gate for the bucket's items.
         gate: Gate,
@@ -278,37 +284,37 @@ pub enum Answer {
         /// The version of the fence.
         version: u64,
     },
-    /// To `Move`.
+    /// The reply to `Move`.
     Move(shard::Response),
-    /// To `Local`.
+    /// The reply to `Local`.
     Local(local::Response),
-    /// To `Search`.
+    /// The reply to `Search`.
     Searched(search::Response),
-    /// To `ListCurrentHeads`.
+    /// The reply to `ListCurrentHeads`.
     CurrentHeads(CurrentPage<Row>),
 }
 
-/// One node.
+/// A node's identity and its knowledge of layouts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
-    /// Its identity.
+    /// The node's ID.
     pub me: NodeId,
-    /// What it knows of layouts.
+    /// The node's knowledge of layouts.
     pub knowledge: Knowledge,
 }
 
-/// What a node has stored that bears on a request about one row.
+/// The stored state on which a request for one row depends.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoredRow<V> {
     /// The row.
     pub cell: Cell<V>,
-    /// Its partition's floor; no answer to a read depends on it.
+    /// The purge watermark of the row's partition. The reply to a read does not depend on it.
     pub floor: Stamp,
     /// The gate that the request names.
     pub gate: GateState,
 }
 
-/// Answers a request about one row. `now_us` is the replica's clock; a new stamp may be `skew_us` ahead of it.
+/// Serves a request for one row. `now_us` is the replica's clock, and a new stamp may be at most `skew_us` ahead of it.
 pub fn serve_row<V: Value, R: Rules>(
     _: &Admitted,
     stored: &StoredRow<V>,
@@ -333,8 +339,8 @@ pub fn rejection<V: Value, R: Rules>(
     if gate.refuses::<V, R>(request) {
         return Some(Reply::Gated);
     }
-    // Going on above what this very row holds, or held until it was forgotten, is never refused, no matter what the
-    // clock says after a restart.
+    // A stamp just above the row's own ballot, promise or purge watermark is never rejected, even if the clock is
+    // behind after a restart.
     let held = cell.promised.max(cell.reports(floor)).time;
     let latest_us = now_us.max(held).saturating_add(skew_us);
     let is_ahead = new_stamp(request).is_some_and(|stamp| stamp.time > latest_us);
@@ -359,7 +365,7 @@ fn new_stamp<V: Value>(request: &Request<V>) -> Option<Stamp> {
     }
 }
 
-/// The stamps that a message carries, so that the clocks of stamps can be raised by them.
+/// The stamp that a request carries, if any. The receiver issues its later stamps above it.
 pub fn newest_stamp(request: &Request<Row>) -> Option<Stamp> {
     match request {
         Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => Some(new.ballot),
@@ -368,7 +374,7 @@ pub fn newest_stamp(request: &Request<Row>) -> Option<Stamp> {
     }
 }
 
-/// The rows of a scan as they are sent: promise-only rows left out, heads only.
+/// Converts scanned rows to the form that is sent: without inline bodies, and without rows that hold only a promise.
 pub fn scanned_rows<V: Value>(
     cells: impl IntoIterator<Item = (RowKey, Cell<V>)>,
 ) -> Vec<(RowKey, crate::register::Accepted<V>)> {
@@ -385,8 +391,8 @@ mod tests {
 
     const SKEW_US: u64 = 10;
 
-    /// What a replica says to a deletion under a stamp of this time when its clock shows 100.
-    fn answer(stored: &StoredRow<Row>, time: u64) -> Reply<Row> {
+    /// The reply to a delete whose stamp has this time, from a replica whose clock shows 100.
+    fn reply_to_delete(stored: &StoredRow<Row>, time: u64) -> Reply<Row> {
         let alone = Member::test(1, "z");
         let layout = initial(alloc::vec![alone], 1, 1).unwrap();
         let view = View {
@@ -404,17 +410,17 @@ mod tests {
     }
 
     #[test]
-    fn a_floor_from_a_clock_that_was_ahead_keeps_nobody_from_writing_above_it() {
+    fn floor_ahead_of_the_clock_does_not_block_writes_above_it() {
         let stored = |floor| StoredRow {
             cell: Cell::default(),
             floor: Stamp::new(floor, 1),
             gate: GateState::default(),
         };
-        assert_eq!(answer(&stored(90), 110), Reply::Accept);
-        assert_eq!(answer(&stored(90), 111), Reply::TooFarAhead);
+        assert_eq!(reply_to_delete(&stored(90), 110), Reply::Accept);
+        assert_eq!(reply_to_delete(&stored(90), 111), Reply::TooFarAhead);
         let seen = Stamp::new(900, 1);
-        assert_eq!(answer(&stored(900), 110), Reply::Nack { seen });
-        assert_eq!(answer(&stored(900), 901), Reply::Accept);
-        assert_eq!(answer(&stored(900), 911), Reply::TooFarAhead);
+        assert_eq!(reply_to_delete(&stored(900), 110), Reply::Nack { seen });
+        assert_eq!(reply_to_delete(&stored(900), 901), Reply::Accept);
+        assert_eq!(reply_to_delete(&stored(900), 911), Reply::TooFarAhead);
     }
 }

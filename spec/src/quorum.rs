@@ -12,52 +12,56 @@ use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
 
-/// A storage node within a cluster: the first bytes of the hash of its key and disk.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::SurvivorLevel as Left;
+
+/// The ID of a storage node within a cluster: the first bytes of the hash of its key and its disk ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// One replica's say in a phase.
+/// One replica's vote in a protocol phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Vote {
-    /// It agreed.
+    /// The replica agreed.
     Yes,
-    /// It refused, and will not agree in this phase.
+    /// The replica rejected the request, and will not agree in this phase.
     No,
-    /// It has not answered.
+    /// The replica has not replied.
     Open,
 }
 
-/// Is there a quorum?
+/// The result of a quorum test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Verdict {
-    /// Yes.
+    /// A quorum has agreed.
     Reached,
-    /// Not yet; answers that are still out may bring it.
+    /// No quorum has agreed yet, but the outstanding replies could complete one.
     Pending,
-    /// No. The other answers cannot change that.
+    /// No quorum can agree, regardless of the outstanding replies.
     Impossible,
 }
 
-/// How many of `replicas` are a majority.
+/// The size of a majority of `replicas`.
 pub const fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// The replicas of one partition in one layout that may be asked, and how many of them have to agree.
+/// The replicas of one partition in one layout that may be queried, and the number of them that form a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaSet {
     nodes: Vec<NodeId>,
     needed: usize,
 }
 
-/// How many replicas of a set are left when some are lost.
+/// How much of a replica set survives when some replicas are declared lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Left {
-    /// A majority: nothing that was acknowledged is lost.
+pub enum SurvivorLevel {
+    /// A majority survives, so no acknowledged write is lost.
     Enough,
-    /// Fewer: what was acknowledged may have been at the others alone.
+    /// Only a minority survives. An acknowledged write may have been stored only on the lost replicas.
     TooFew,
-    /// None: everything is lost.
+    /// No replica survives, so all data is lost.
     None,
 }
 
@@ -65,50 +69,53 @@ pub enum Left {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaSets(Vec<ReplicaSet>);
 
-impl Left {
-    /// Of `replicas`, when `left` are not lost.
+impl SurvivorLevel {
+    /// Classifies a set of `replicas` of which `left` survive.
     pub const fn of(left: usize, replicas: usize) -> Self {
         match left {
-            0 => Left::None,
-            left if left < majority(replicas) => Left::TooFew,
-            _ => Left::Enough,
+            0 => SurvivorLevel::None,
+            left if left < majority(replicas) => SurvivorLevel::TooFew,
+            _ => SurvivorLevel::Enough,
         }
     }
 }
 
 impl ReplicaSet {
-    /// All of these, and a majority of them.
+    /// A set without lost replicas, whose quorum is a majority of `nodes`.
     pub fn all(nodes: Vec<NodeId>) -> Self {
         let needed = majority(nodes.len());
         ReplicaSet { nodes, needed }
     }
 
-    /// Those that are not lost: as many of them as are a majority of all, or where fewer are left, every one. Nothing if
-    /// none is left.
-    pub(crate) fn left_of<R: Rules>(mut nodes: Vec<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> Option<Self> {
-        let of_all = majority(nodes.len());
+    /// The set of the surviving replicas. Its quorum is a majority of the original set or, if fewer survive, all
+    /// survivors. Returns `None` if no replica survives.
+    pub(crate) fn survivors_of<R: Rules>(mut nodes: Vec<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> Option<Self> {
+        let original_majority = majority(nodes.len());
         if R::lacks(Flaw::ForcedWaitsForLost) {
-            return Some(ReplicaSet { nodes, needed: of_all });
+            return Some(ReplicaSet {
+                nodes,
+                needed: original_majority,
+            });
         }
         let replicas = nodes.len();
         nodes.retain(|node| !is_lost(*node));
-        let needed = match Left::of(nodes.len(), replicas) {
-            Left::None => return None,
-            Left::TooFew if R::lacks(Flaw::ForcedSkipsLeft) => return None,
-            Left::TooFew if R::lacks(Flaw::ForcedAsksOne) => 1,
-            Left::TooFew => nodes.len(),
-            Left::Enough if R::lacks(Flaw::ForcedMajorityOfLeft) => majority(nodes.len()),
-            Left::Enough => of_all,
+        let needed = match SurvivorLevel::of(nodes.len(), replicas) {
+            SurvivorLevel::None => return None,
+            SurvivorLevel::TooFew if R::lacks(Flaw::ForcedSkipsLeft) => return None,
+            SurvivorLevel::TooFew if R::lacks(Flaw::ForcedAsksOne) => 1,
+            SurvivorLevel::TooFew => nodes.len(),
+            SurvivorLevel::Enough if R::lacks(Flaw::ForcedMajorityOfLeft) => majority(nodes.len()),
+            SurvivorLevel::Enough => original_majority,
         };
         Some(ReplicaSet { nodes, needed })
     }
 
-    /// The replicas, in the order in which they were named.
+    /// The replicas, in the order in which they were given.
     pub fn nodes(&self) -> &[NodeId] {
         &self.nodes
     }
 
-    /// The same quorum, with another name for each replica.
+    /// The same set and quorum size, with each node ID mapped by `name`.
     pub(crate) fn renamed(&self, name: impl Fn(NodeId) -> NodeId) -> Self {
         ReplicaSet {
             nodes: self.nodes.iter().copied().map(name).collect(),
@@ -131,7 +138,7 @@ impl ReplicaSet {
 }
 
 impl ReplicaSets {
-    /// Those that a read asks: all of them.
+    /// The sets that a read queries. With sound rules, these are all sets.
     pub(crate) fn for_reads<R: Rules>(mut self) -> Self {
         if R::lacks(Flaw::ReadOfOldest) {
             self.0.truncate(1);
@@ -139,12 +146,12 @@ impl ReplicaSets {
         self
     }
 
-    /// The sets of the active layouts, oldest first, none of whose nodes is lost.
+    /// The sets of the active layouts, oldest first, without any lost replicas.
     pub fn new(sets: Vec<Vec<NodeId>>) -> Self {
         sets.into_iter().map(ReplicaSet::all).collect()
     }
 
-    /// Every replica once, in order of id.
+    /// The replicas of all sets, sorted by ID and without duplicates.
     pub fn members(&self) -> Vec<NodeId> {
         let mut members: Vec<NodeId> = self.0.iter().flat_map(|set| set.nodes.iter().copied()).collect();
         members.sort();
@@ -157,18 +164,18 @@ impl ReplicaSets {
         self.0.iter()
     }
 
-    /// The last set alone: only flawed rules ask for it.
+    /// Keeps only the newest set. Only flawed rules use this.
     pub(crate) fn newest_only(mut self) -> Self {
         self.0.drain(..self.0.len().saturating_sub(1));
         self
     }
 
-    /// Does every set have a quorum of `Yes`?
+    /// Tests whether every set has a quorum of `Yes` votes.
     pub fn verdict(&self, vote: impl Fn(NodeId) -> Vote) -> Verdict {
         self.verdict_short_of(0, vote)
     }
 
-    /// As [`verdict`](Self::verdict), with `missing` votes fewer: only flawed rules ask with more than zero.
+    /// Like [`verdict`](Self::verdict), but each quorum is smaller by `missing`, which is zero except in flawed rules.
     pub(crate) fn verdict_short_of(&self, missing: usize, vote: impl Fn(NodeId) -> Vote) -> Verdict {
         self.0
             .iter()
@@ -207,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_one_set() {
+    fn single_set_needs_a_majority() {
         let three = sets(&[&[1, 2, 3]]);
         assert_eq!(three.verdict(votes(&[1], &[2])), Verdict::Pending);
         assert_eq!(three.verdict(votes(&[1, 3], &[2])), Verdict::Reached);
@@ -228,44 +235,44 @@ mod tests {
         );
     }
 
-    fn left_of(replicas: u64, lost: &'static [u64]) -> Option<ReplicaSet> {
+    fn survivors_of(replicas: u64, lost: &'static [u64]) -> Option<ReplicaSet> {
         let nodes = (1..=replicas).map(NodeId).collect();
-        ReplicaSet::left_of::<Sound>(nodes, |node| lost.contains(&node.0))
+        ReplicaSet::survivors_of::<Sound>(nodes, |node| lost.contains(&node.0))
     }
 
     #[test]
-    fn with_a_majority_left_as_many_are_needed_as_before() {
-        let five: ReplicaSets = left_of(5, &[4, 5]).into_iter().collect();
+    fn quorum_size_is_unchanged_if_a_majority_survives() {
+        let five: ReplicaSets = survivors_of(5, &[4, 5]).into_iter().collect();
         assert_eq!(five.verdict(votes(&[1, 2], &[])), Verdict::Pending);
         assert_eq!(five.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
         assert_eq!(
             five.verdict(votes(&[1, 2, 4, 5], &[])),
             Verdict::Pending,
-            "the lost do not count"
+            "lost replicas do not count"
         );
         assert_eq!(five.verdict(votes(&[1, 2], &[3])), Verdict::Impossible);
-        let three: ReplicaSets = left_of(3, &[2]).into_iter().collect();
+        let three: ReplicaSets = survivors_of(3, &[2]).into_iter().collect();
         assert_eq!(three.members(), vec![NodeId(1), NodeId(3)]);
         assert_eq!(three.verdict(votes(&[1], &[])), Verdict::Pending);
     }
 
     #[test]
-    fn with_less_than_a_majority_left_all_of_them_are_needed() {
-        let six: ReplicaSets = left_of(6, &[4, 5, 6]).into_iter().collect();
+    fn quorum_needs_every_survivor_if_only_a_minority_survives() {
+        let six: ReplicaSets = survivors_of(6, &[4, 5, 6]).into_iter().collect();
         assert_eq!(
             six.verdict(votes(&[1, 2], &[])),
             Verdict::Pending,
-            "a majority of those left is not enough"
+            "a majority of the survivors is not enough"
         );
         assert_eq!(six.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
         assert_eq!(six.verdict(votes(&[1, 2, 4, 5, 6], &[])), Verdict::Pending);
-        let one: ReplicaSets = left_of(3, &[2, 3]).into_iter().collect();
+        let one: ReplicaSets = survivors_of(3, &[2, 3]).into_iter().collect();
         assert_eq!(one.verdict(votes(&[1], &[])), Verdict::Reached);
-        assert_eq!(left_of(3, &[1, 2, 3]), None);
+        assert_eq!(survivors_of(3, &[1, 2, 3]), None);
     }
 
     #[test]
-    fn no_set_no_quorum() {
+    fn quorum_is_impossible_without_replica_sets() {
         assert_eq!(sets(&[]).verdict(votes(&[1], &[])), Verdict::Impossible);
     }
 }

@@ -6,21 +6,21 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One run of one node's process. Drawn at random at every start.
+/// The ID of one run of a node's process, chosen at random at every start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
 /// A version number and ballot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Microseconds of the issuing node's clock, raised above everything it had seen.
+    /// The issuing node's clock in microseconds, raised above every stamp that the node had seen.
     pub time: u64,
-    /// Who issued it; breaks ties.
+    /// The issuing process, which breaks ties.
     pub by: Incarnation,
 }
 
 impl Stamp {
-    /// Below every stamp that is ever issued.
+    /// A stamp below every issued stamp.
     pub const ZERO: Stamp = Stamp {
         time: 0,
         by: Incarnation(0),
@@ -43,12 +43,12 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// The issuer of a process that starts now.
+    /// Creates the issuer of a newly started process.
     pub const fn new(incarnation: Incarnation) -> Self {
         Issuer { incarnation, last: 0 }
     }
 
-    /// A stamp that nobody else issues and this issuer never issued, above `above` and everything observed.
+    /// Issues a globally unique stamp that is greater than `above` and than every stamp issued or observed so far.
     pub fn issue(&mut self, clock_us: u64, above: Stamp) -> Stamp {
         self.observe(above);
         self.last = self.last.max(clock_us).saturating_add(1);
@@ -58,7 +58,7 @@ impl Issuer {
         }
     }
 
-    /// Whose stamps these are.
+    /// The process for which the stamps are issued.
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
@@ -68,7 +68,7 @@ impl Issuer {
         self.last
     }
 
-    /// Learns of a stamp in a message, so that later ones are above it.
+    /// Records a stamp from a message, so that later stamps are greater.
     pub fn observe(&mut self, seen: Stamp) {
         self.last = self.last.max(seen.time);
     }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stamps_of_one_issuer_rise_whatever_the_clock_does() {
+    fn stamps_of_one_issuer_increase_even_if_the_clock_goes_back() {
         let mut issuer = Issuer::new(Incarnation(7));
         let first = issuer.issue(1000, Stamp::ZERO);
         let second = issuer.issue(3, Stamp::ZERO);

@@ -14,7 +14,7 @@
 //! - The purging node is a replica of the newest layout, and has promised nothing above the tombstone, because the
 //!   promise would be purged with the row. A row with such a promise, or with only a promise, is settled first
 //!   ([`is_unsettled`]).
-//! - No sync is in progress on the purging node ([`Inward`]). A row that a majority agreed on during the pull may have
+//! - No sync is in progress on the purging node ([`SyncActivity`]). A row that a majority agreed on during the pull may have
 //!   been deleted and purged since. The copy cannot check the floor, because a new owner's rows are older than the
 //!   floors that it receives.
 //!
@@ -37,77 +37,93 @@ use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Cell, Content, Value};
 use crate::stamp::Stamp;
 
-/// What a replica reports of a row: the ballot of what it holds, zero for nothing.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::SyncActivity as Inward;
+#[doc(hidden)]
+pub use self::floor_after_purge as forgotten;
+#[doc(hidden)]
+pub use self::may_purge as may_forget;
+#[doc(hidden)]
+pub use self::tombstone_ballot as deleted;
+
+/// The ballot that a replica reports for a row; zero if the row is missing.
 ///
-/// Where it holds nothing its floor may be as high as the tombstone, and that is no report. With one row in a partition such a
-/// replica would have forgotten the tombstone itself; with several, others of its rows may have raised the floor, and a copy
-/// of what was deleted may be on its way into it, for a copy asks no floor (found by review; mutant `floor-is-a-report`).
+/// The floor must not be reported for a missing row, even if it is as high as the tombstone. That would prove that the
+/// replica has purged this tombstone only if the partition had a single row. Other rows may have raised the floor, and
+/// a sync may be about to store a copy of the deleted value, because copies do not check the floor
+/// ([`Flaw::FloorTakenForReport`]).
 pub fn report<V: Value>(cell: &Cell<V>) -> Stamp {
     cell.ballot()
 }
 
-/// What the replicas of a partition reported about one row, all under one view.
+/// The ballots that the replicas of a partition reported for one row, all under the same view.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reports {
     sets: ReplicaSets,
     reported: BTreeMap<NodeId, Stamp>,
 }
 
-/// Are pulled rows of the partition on their way into a node?
+/// Whether a sync may still store pulled rows of the partition on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Inward {
-    /// No.
+pub enum SyncActivity {
+    /// No sync is in progress.
     Quiet,
-    /// A sync has begun to pull, and has not copied everything.
+    /// A sync has started to pull, and has not stored all rows yet.
     Pulling,
 }
 
-/// Which tombstones replicas compare with each other while a purge is in progress.
+/// Determines which tombstones anti-entropy compares, given that purges are in progress.
 ///
-/// Replicas forget them one after the other. So those that are old are left out, and everybody has to leave out the same
-/// ones. Time is cut into periods, the same ones everywhere, so that who keeps sums of tombstones needs few of them; what is
-/// compared is those of the period of now and of the one before, which are younger than half the age at which any is
-/// forgotten. The other half is for clocks that differ, and for other nodes' limits.
+/// Replicas purge a tombstone at different times, so digests omit old tombstones, and all replicas must omit the same
+/// ones. Time is divided into periods that are the same on every node, so a replica needs only a few tombstone digests:
+/// one per period. Only the current and the previous period are compared, whose tombstones are younger than half the
+/// purge age. The other half allows for clock skew, and for nodes that are configured with a different age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Periods {
     length_us: u64,
 }
 
 impl Periods {
-    /// For tombstones that are forgotten at this age.
+    /// The periods for tombstones that are purged at the age `age_us`.
     pub fn of_age(age_us: u64) -> Self {
-        const IN_AN_AGE: u64 = 4;
+        const PERIODS_PER_AGE: u64 = 4;
         Periods {
-            length_us: (age_us / IN_AN_AGE).max(1),
+            length_us: (age_us / PERIODS_PER_AGE).max(1),
         }
     }
 
-    /// The beginning of the period of a tombstone of this time.
+    /// The start of the period that contains `time_us`.
     pub fn begin(self, time_us: u64) -> u64 {
         time_us - time_us % self.length_us
     }
 
-    /// Tombstones from before this are not compared now.
+    /// The time of the oldest tombstones that are compared at `now_us`.
     pub fn compared_since(self, now_us: u64) -> u64 {
         self.begin(now_us).saturating_sub(self.length_us)
     }
 
-    /// Nor will they ever be, if they are from before this: not by somebody either whose clock is somewhat behind.
+    /// The time of the oldest tombstones whose digests must be kept. Older ones are never compared again, even by a
+    /// node whose clock is slightly behind.
     pub fn kept_since(self, now_us: u64) -> u64 {
         self.compared_since(now_us).saturating_sub(self.length_us)
     }
 }
 
-impl Inward {
-    /// Of a node that is synced for this layout, and knows that one for the newest. A sync that is due pulls again and again
-    /// until it is complete, and pulls between two tries as well.
-    pub fn of(under_way: Inward, synced: LayoutVersion, newest: LayoutVersion) -> Self {
-        if synced < newest { Inward::Pulling } else { under_way }
+impl SyncActivity {
+    /// The state of a node that is synced for the layout `synced`, and whose newest layout is `newest`. A pending sync
+    /// is retried until it completes, so it counts as pulling even between two tries.
+    pub fn of(in_progress: SyncActivity, synced: LayoutVersion, newest: LayoutVersion) -> Self {
+        if synced < newest {
+            SyncActivity::Pulling
+        } else {
+            in_progress
+        }
     }
 }
 
 impl Reports {
-    /// None yet, of the replicas of every layout of a view.
+    /// Starts to collect reports from `sets`, the replicas of every layout in a view.
     pub fn new(sets: ReplicaSets) -> Self {
         Reports {
             sets,
@@ -115,12 +131,12 @@ impl Reports {
         }
     }
 
-    /// Who has to report.
+    /// The nodes that must report.
     pub fn wanted(&self) -> Vec<NodeId> {
         self.sets.members()
     }
 
-    /// What `from` holds, by [`report`].
+    /// Records the ballot that `from` [reported](report).
     pub fn insert(&mut self, from: NodeId, held: Stamp) {
         let known = self.reported.entry(from).or_default();
         *known = held.max(*known);
@@ -138,39 +154,40 @@ impl Reports {
             return self.sets.verdict(vote) == Verdict::Reached;
         }
         let sets = self.sets.clone();
-        let asked = if R::lacks(Flaw::ForgetsAskingNewest) {
+        let required = if R::lacks(Flaw::ForgetsAskingNewest) {
             sets.newest_only()
         } else {
             sets
         };
-        let members = asked.members();
+        let members = required.members();
         !members.is_empty() && members.iter().all(holds)
     }
 }
 
-/// May `me` forget rows on reports that were made under `view`?
-pub fn may_forget<R: Rules>(
+/// Whether the node `me` may purge rows on the basis of reports that were made under `view`.
+pub fn may_purge<R: Rules>(
     knowledge: &Knowledge,
     me: NodeId,
     partition: Partition,
     view: View,
-    inward: Inward,
+    activity: SyncActivity,
 ) -> bool {
     let is_replica = knowledge.newest().is_some_and(|newest| newest.holds(me, partition));
-    let is_quiet = inward == Inward::Quiet || R::lacks(Flaw::ForgetsWhilePulling);
+    let is_quiet = activity == SyncActivity::Quiet || R::lacks(Flaw::ForgetsWhilePulling);
     is_replica && is_quiet && (knowledge.view(partition) == view || R::lacks(Flaw::ReportsKeptAcrossViews))
 }
 
-/// The floor of a partition after the tombstone of this ballot was forgotten, on [`Reports`] that allow it. The row goes
-/// in the same durable change. Nothing: the row is something else by now, or has promised more, and stays.
-pub fn forgotten<V: Value, R: Rules>(cell: &Cell<V>, floor: Stamp, tombstone: Stamp) -> Option<Stamp> {
-    let is_there = deleted(cell) == Some(tombstone);
+/// The floor of the partition after purging the tombstone with this ballot, which the [`Reports`] must allow. The floor
+/// and the removal of the row must be committed atomically. Returns `None` if the row must be kept, because it has
+/// changed or has promised a higher ballot.
+pub fn floor_after_purge<V: Value, R: Rules>(cell: &Cell<V>, floor: Stamp, tombstone: Stamp) -> Option<Stamp> {
+    let holds_tombstone = tombstone_ballot(cell) == Some(tombstone);
     let is_quiet = cell.promised <= tombstone || R::lacks(Flaw::PromiseForgotten);
-    (is_there && is_quiet).then(|| floor.max(tombstone))
+    (holds_tombstone && is_quiet).then(|| floor.max(tombstone))
 }
 
-/// The ballot of the tombstone that the row is.
-pub fn deleted<V: Value>(cell: &Cell<V>) -> Option<Stamp> {
+/// The row's ballot, if the row is a tombstone.
+pub fn tombstone_ballot<V: Value>(cell: &Cell<V>) -> Option<Stamp> {
     let held = cell.accepted.as_ref()?;
     match held.content {
         Content::Value(_) => None,
@@ -178,14 +195,14 @@ pub fn deleted<V: Value>(cell: &Cell<V>) -> Option<Stamp> {
     }
 }
 
-/// Has the row to be settled before it may be forgotten? It is nothing but a promise, or a tombstone with a promise above
-/// it: the coordinator that got the promise is dead or slow, and settling overtakes it.
+/// Whether the row must be settled before it can be purged, because it holds only a promise, or a tombstone below a
+/// promise. The coordinator that obtained the promise has failed or is slow, and settling supersedes its ballot.
 pub fn is_unsettled<V: Value>(cell: &Cell<V>) -> bool {
-    let gone = cell
+    let absent = cell
         .accepted
         .as_ref()
         .is_none_or(|held| held.content == Content::Tombstone);
-    gone && cell.is_outbid()
+    absent && cell.is_outbid()
 }
 
 #[cfg(test)]
@@ -235,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compared_is_of_this_period_and_the_last_and_less_than_half_as_old_as_what_is_forgotten() {
+    fn compared_tombstones_span_two_periods_and_at_most_half_the_purge_age() {
         for age_us in [0, 3, 60, 61_000_000] {
             let periods = Periods::of_age(age_us);
             for now_us in (0..50).map(|step| 1_000_000_000 + step * (age_us / 17 + 1)) {
@@ -249,15 +266,15 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_tombstone_goes_and_no_promise_with_it() {
+    fn purge_requires_the_exact_tombstone_and_no_higher_promise() {
         let tombstone = |promised| cell(promised, 5, Content::Tombstone);
-        let floor = |cell: &Cell<Text>, ballot| forgotten::<Text, Sound>(cell, stamp(3), stamp(ballot));
+        let floor = |cell: &Cell<Text>, ballot| floor_after_purge::<Text, Sound>(cell, stamp(3), stamp(ballot));
         assert_eq!(floor(&tombstone(5), 5), Some(stamp(5)));
-        assert_eq!(floor(&tombstone(5), 4), None, "another one");
-        assert_eq!(floor(&tombstone(6), 5), None, "a promise");
-        assert_eq!(floor(&cell(5, 5, Content::Value(Text("a"))), 5), None, "live");
+        assert_eq!(floor(&tombstone(5), 4), None, "different tombstone");
+        assert_eq!(floor(&tombstone(6), 5), None, "promise above the tombstone");
+        assert_eq!(floor(&cell(5, 5, Content::Value(Text("a"))), 5), None, "live row");
         assert_eq!(
-            forgotten::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)),
+            floor_after_purge::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)),
             Some(stamp(9))
         );
         assert!(is_unsettled(&tombstone(6)) && !is_unsettled(&tombstone(5)));
@@ -269,8 +286,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_above_the_floor_is_refused_where_there_is_no_row() {
-        let gone = Cell::<Text>::default();
+    fn missing_row_rejects_stamps_at_or_below_the_floor() {
+        let absent = Cell::<Text>::default();
         let late = cell(0, 5, Content::Value(Text("a"))).accepted.unwrap();
         let refused = Reply::Nack { seen: stamp(5) };
         for request in [
@@ -278,10 +295,10 @@ mod tests {
             Request::WriteBack(late.clone()),
             Request::Accept(late.clone()),
         ] {
-            assert_eq!(gone.serve::<Sound>(stamp(5), &request).reply, refused);
-            assert_eq!(gone.serve::<Sound>(stamp(4), &request).reply, Reply::Accept);
+            assert_eq!(absent.serve::<Sound>(stamp(5), &request).reply, refused);
+            assert_eq!(absent.serve::<Sound>(stamp(4), &request).reply, Reply::Accept);
         }
-        let read = gone.serve::<Sound>(stamp(5), &Request::Read(Fetch::Full)).reply;
+        let read = absent.serve::<Sound>(stamp(5), &Request::Read(Fetch::Full)).reply;
         assert_eq!(read, Reply::Row { accepted: None });
     }
 }

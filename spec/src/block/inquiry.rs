@@ -21,18 +21,18 @@ use crate::gate;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{
-    Accepted, Ask, Attempt, Fetch, Input, Read, ReadOutcome, Reply, Settle, SettleOutcome, Step, Value,
+    Accepted, Attempt, Fetch, Input, Read, ReadOutcome, Reply, RoundRequest, Settle, SettleOutcome, Step, Value,
 };
 use crate::row::{Address, BlockReference, Bucket, Row, VersionId, bucket_of};
 use crate::stamp::{Incarnation, Stamp};
 
-/// A value that tells for which version it names blocks.
-pub trait Names: Value {
-    /// Does it name the blocks of this version?
+/// A value that can refer to the blocks of an object version.
+pub trait RefersToBlocks: Value {
+    /// Whether the value refers to the blocks of `version`.
     fn names(&self, version: VersionId) -> bool;
 }
 
-impl Names for Row {
+impl RefersToBlocks for Row {
     fn names(&self, version: VersionId) -> bool {
         if let Some(object) = self.object() {
             return object.version == version || object.body_owner() == version;
@@ -44,59 +44,63 @@ impl Names for Row {
     }
 }
 
-/// What an inquiry asks about.
+/// The subject of an inquiry: a version, its row, and the deadline for proposing it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Proposed {
-    /// The row that names the version, or would.
+pub struct InquirySubject {
+    /// The row that refers to the version, or would if the write succeeded.
     pub owner: Address,
     /// The version.
     pub version: VersionId,
-    /// Nobody proposes it under a stamp of a later time.
+    /// The version is never proposed under a stamp after this time, in microseconds.
     pub until: u64,
 }
 
-/// Proof that a version is dead. Nothing but an [`Inquiry`] and [`Dead::with_bucket`] make one, and it is good forever.
+/// Proof that a version is dead. Only an [`Inquiry`] and [`Dead::with_bucket`] can create it, and it never expires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Dead(Proposed);
+pub struct Dead(InquirySubject);
 
-impl Proposed {
-    /// May this reference be dropped when the version is dead?
+impl InquirySubject {
+    /// Whether `reference` may be dropped once this version is dead.
     pub(super) fn covers(&self, reference: &BlockReference) -> bool {
         self.owner == reference.owner && self.version == reference.version && reference.until <= self.until
     }
 }
 
 impl Dead {
-    /// The version is dead if its row is in this bucket, and the bucket, as it was read linearizably, is deleted: a majority
-    /// of gates lets no value of that row pass any more, and nobody reads what a minority holds.
+    /// Proves the version dead if its row is in `bucket`, which must come from a linearizable read, and the bucket is
+    /// deleted. A majority of gates then rejects every value for that row, and a value on a minority is never read.
     pub fn with_bucket<R: Rules>(owner: Address, version: VersionId, bucket: &Bucket) -> Option<Self> {
-        let is_in_it = bucket_of(&owner.key) == Some(bucket.id);
-        // Whenever it is proposed, it has no effect.
+        let is_in_bucket = bucket_of(&owner.key) == Some(bucket.id);
+        // A proposal has no effect, however late its stamp is.
         let until = u64::MAX;
-        (is_in_it && gate::is_over::<R>(&bucket.state)).then_some(Dead(Proposed { owner, version, until }))
+        (is_in_bucket && gate::contents_are_dead::<R>(&bucket.state)).then_some(Dead(InquirySubject {
+            owner,
+            version,
+            until,
+        }))
     }
 
-    /// What is dead.
-    pub fn subject(&self) -> &Proposed {
+    /// The version that is dead.
+    pub fn subject(&self) -> &InquirySubject {
         &self.0
     }
 }
 
-/// What an inquiry found.
+/// The result of an inquiry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Finding<V> {
     /// The version will never be current again.
     Dead(Dead),
-    /// It is current: this names it.
+    /// The version is current, and this value refers to it.
     Alive(Accepted<V>),
-    /// Nobody can say now.
+    /// The inquiry is inconclusive: no quorum replied in time, or a closed gate blocked it.
     Unreached,
 }
 
 /// An inquiry in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inquiry<V, R> {
-    pub(crate) subject: Proposed,
+    pub(crate) subject: InquirySubject,
     sets: ReplicaSets,
     round: u32,
     phase: Phase<V, R>,
@@ -111,12 +115,13 @@ enum Phase<V, R> {
 
 type InquiryStep<V> = Step<V, Finding<V>>;
 
-impl<V: Names, R: Rules> Inquiry<V, R> {
-    /// Asks the row `owner`, which `sets` hold, about the version: nobody proposes it under a stamp later than `until`.
+impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
+    /// Creates an inquiry about `version` in the row `owner`, whose replicas are `sets`. The version must never be
+    /// proposed under a stamp later than `until`.
     pub fn new(sets: ReplicaSets, owner: Address, version: VersionId, until: u64) -> Self {
         let phase = Phase::Reading(Read::new(sets.clone(), Fetch::Head));
         Inquiry {
-            subject: Proposed { owner, version, until },
+            subject: InquirySubject { owner, version, until },
             sets,
             round: 0,
             phase,
@@ -124,8 +129,8 @@ impl<V: Names, R: Rules> Inquiry<V, R> {
         }
     }
 
-    /// The node that is at work is told.
-    fn pass(&mut self, input: Input<V>) -> InquiryStep<V> {
+    /// Forwards an input to the attempt of the current phase.
+    fn forward(&mut self, input: Input<V>) -> InquiryStep<V> {
         match &mut self.phase {
             Phase::Reading(read) => {
                 let step = read.on(input);
@@ -141,9 +146,9 @@ impl<V: Names, R: Rules> Inquiry<V, R> {
     fn on_read(&mut self, step: Step<V, ReadOutcome<V>>) -> InquiryStep<V> {
         match step {
             Step::Wait => Step::Wait,
-            Step::Ask(ask) => self.ask(ask),
+            Step::Ask(ask) => self.send(ask),
             Step::Again { above } => Step::Again { above },
-            Step::Done(ReadOutcome::Found(found)) => self.judge(found),
+            Step::Done(ReadOutcome::Found(found)) => self.evaluate(found),
             Step::Done(ReadOutcome::Gated | ReadOutcome::Unreached) => Step::Done(Finding::Unreached),
         }
     }
@@ -151,17 +156,17 @@ impl<V: Names, R: Rules> Inquiry<V, R> {
     fn on_settle(&mut self, step: Step<V, SettleOutcome<V>>) -> InquiryStep<V> {
         match step {
             Step::Wait => Step::Wait,
-            Step::Ask(ask) => self.ask(ask),
+            Step::Ask(ask) => self.send(ask),
             Step::Again { above } => Step::Again {
                 above: above.max(self.last_proposal()),
             },
-            Step::Done(SettleOutcome::Settled(value)) => self.judge(Some(value)),
+            Step::Done(SettleOutcome::Settled(value)) => self.evaluate(Some(value)),
             Step::Done(SettleOutcome::Gated | SettleOutcome::Unreached) => Step::Done(Finding::Unreached),
         }
     }
 
-    /// `chosen` is on a majority under the ballot that it carries.
-    fn judge(&mut self, chosen: Option<Accepted<V>>) -> InquiryStep<V> {
+    /// Evaluates the row's value. `chosen` is on a majority under the ballot that it carries.
+    fn evaluate(&mut self, chosen: Option<Accepted<V>>) -> InquiryStep<V> {
         let fenced = chosen
             .as_ref()
             .is_some_and(|chosen| chosen.ballot.time > self.subject.until);
@@ -191,34 +196,34 @@ impl<V: Names, R: Rules> Inquiry<V, R> {
         }
     }
 
-    fn ask(&mut self, ask: Ask<V>) -> InquiryStep<V> {
+    fn send(&mut self, ask: RoundRequest<V>) -> InquiryStep<V> {
         self.round = ask.round;
         Step::Ask(ask)
     }
 }
 
-impl<V: Names, R: Rules> Attempt<V> for Inquiry<V, R> {
+impl<V: RefersToBlocks, R: Rules> Attempt<V> for Inquiry<V, R> {
     type Outcome = Finding<V>;
 
     fn start(&mut self, stamp: Stamp) -> InquiryStep<V> {
-        self.pass(Input::Start(stamp))
+        self.forward(Input::Start(stamp))
     }
 
     fn again(&mut self, stamp: Stamp) -> InquiryStep<V> {
-        self.pass(Input::Again(stamp))
+        self.forward(Input::Again(stamp))
     }
 
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> InquiryStep<V> {
-        self.pass(Input::Reply(round, from, reply))
+        self.forward(Input::Reply(round, from, reply))
     }
 
     fn on_patience(&mut self) -> InquiryStep<V> {
-        self.pass(Input::Patience)
+        self.forward(Input::Patience)
     }
 
     fn on_view(&mut self, sets: ReplicaSets) -> InquiryStep<V> {
         self.sets = sets.clone();
-        self.pass(Input::View(sets))
+        self.forward(Input::View(sets))
     }
 
     fn on_deadline(&self) -> Finding<V> {

@@ -31,13 +31,37 @@ mod removal;
 mod storing;
 mod sync;
 
-pub use inquiry::{Dead, Finding, Inquiry, Names, Proposed};
-pub use removal::{Dropped, Held, Mark, UploadFate, drop_reference, dropped, dropped_for, proposed_until, removable};
-pub use storing::{Brought, Data, KeepEvent, Kept, Placed, Placing, StoreStep, Stored, Storing};
-pub use sync::{Pulled, Pulling};
+pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};
+pub use removal::{
+    DropOutcome, Mark, ReferenceState, UploadVerdict, drop_reference, dropped, dropped_for, proposed_until, removable,
+};
+pub use storing::{Data, Placing, PlacingStatus, StoreEvent, StorePayload, StoreReply, StoreStep, Stored, Storing};
+pub use sync::{PulledReference, Pulling};
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::DropOutcome as Dropped;
+#[doc(hidden)]
+pub use self::InquirySubject as Proposed;
+#[doc(hidden)]
+pub use self::PlacingStatus as Placed;
+#[doc(hidden)]
+pub use self::PulledReference as Pulled;
+#[doc(hidden)]
+pub use self::ReferenceState as Held;
+#[doc(hidden)]
+pub use self::RefersToBlocks as Names;
+#[doc(hidden)]
+pub use self::StoreEvent as KeepEvent;
+#[doc(hidden)]
+pub use self::StorePayload as Brought;
+#[doc(hidden)]
+pub use self::StoreReply as Kept;
+#[doc(hidden)]
+pub use self::UploadVerdict as UploadFate;
 
 #[deprecated(note = "use `drop_reference`")]
 #[doc(hidden)]
-pub fn let_go(others: bool, now_us: u64) -> Dropped {
+pub fn let_go(others: bool, now_us: u64) -> DropOutcome {
     drop_reference(others, now_us)
 }

@@ -2,90 +2,93 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::inquiry::{Dead, Proposed};
+use super::inquiry::{Dead, InquirySubject};
 use crate::flaw::{Flaw, Rules};
 use crate::row::{BlockReference, Upload, UploadState};
 
-/// What stands at a replica for a block whose last reference went: what is left to do is told by the disk alone.
+/// A durable marker on a replica for a block that has no references left. It lets the collector resume from the disk
+/// state alone.
 ///
-/// It is written together with the removal of that reference, and goes together with the next one that comes, or after
-/// the data.
+/// The mark is written atomically with the removal of the last reference. It is removed atomically with the addition of
+/// a new reference, or after the data has been deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
-    /// Microseconds of the replica's own clock. Nothing but the length of the grace depends on it.
+    /// When the last reference was dropped, in microseconds on the replica's clock. Only the length of the grace period
+    /// depends on it.
     pub since_us: u64,
 }
 
-/// The references to a block, as far as its deletion depends on them.
+/// The state of a block's references on one replica, which determines whether its data may be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Held {
-    /// At least one.
+pub enum ReferenceState {
+    /// The block has at least one reference.
     Referenced,
-    /// None, and this mark.
+    /// The block has no reference, and has this mark.
     Marked(Mark),
-    /// None, and no mark: the block is not here.
+    /// The block has neither a reference nor a mark, so the replica does not store it.
     Unknown,
 }
 
-/// What takes the place of a dropped reference.
+/// The result of dropping a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Dropped {
-    /// Nothing: there are others.
+pub enum DropOutcome {
+    /// The reference is removed. The block has other references, so it needs no mark.
     Gone,
-    /// This mark, in the same batch.
+    /// The last reference is replaced by this mark, in the same batch.
     Replaced(Mark),
-    /// Nothing was dropped, for the proof is about something else.
+    /// The reference is kept, because the proof does not cover it.
     Kept,
 }
 
-/// Drops a reference that is dead. `others` tells whether the block has more references here.
-pub fn dropped(reference: &BlockReference, dead: &Dead, others: bool, now_us: u64) -> Dropped {
+/// Drops `reference` if the proof covers it. `others` is whether the block has other references on this replica.
+pub fn dropped(reference: &BlockReference, dead: &Dead, others: bool, now_us: u64) -> DropOutcome {
     dropped_for(reference, dead.subject(), others, now_us)
 }
 
-/// The same for what was proved to be dead.
-pub fn dropped_for(reference: &BlockReference, dead: &Proposed, others: bool, now_us: u64) -> Dropped {
+/// Like [`dropped`], but takes the subject of the proof instead of the proof.
+pub fn dropped_for(reference: &BlockReference, dead: &InquirySubject, others: bool, now_us: u64) -> DropOutcome {
     if dead.covers(reference) {
         drop_reference(others, now_us)
     } else {
-        Dropped::Kept
+        DropOutcome::Kept
     }
 }
 
-/// What takes the place of a reference that goes.
-pub fn drop_reference(others: bool, now_us: u64) -> Dropped {
+/// Drops a reference unconditionally. `others` is whether the block has other references on this replica.
+pub fn drop_reference(others: bool, now_us: u64) -> DropOutcome {
     if others {
-        Dropped::Gone
+        DropOutcome::Gone
     } else {
-        Dropped::Replaced(Mark { since_us: now_us })
+        DropOutcome::Replaced(Mark { since_us: now_us })
     }
 }
 
-/// May the data be deleted? Asked, and done, under the lock under which references are added. A clock that was put
-/// back makes it later, not sooner.
-pub fn removable(held: Held, now_us: u64, grace_us: u64) -> bool {
+/// Whether a block's data may be deleted. The check and the deletion must happen under the lock under which references
+/// are added. Setting the clock back only delays the deletion.
+pub fn removable(held: ReferenceState, now_us: u64, grace_us: u64) -> bool {
     match held {
-        Held::Marked(mark) => now_us.checked_sub(mark.since_us).is_some_and(|age| age >= grace_us),
-        Held::Referenced | Held::Unknown => false,
+        ReferenceState::Marked(mark) => now_us.checked_sub(mark.since_us).is_some_and(|age| age >= grace_us),
+        ReferenceState::Referenced | ReferenceState::Unknown => false,
     }
 }
 
-/// What an upload's row says about the references of its parts.
+/// The consequence of an upload's state for the block references of its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum UploadFate {
-    /// They are needed, or may be.
+pub enum UploadVerdict {
+    /// The references are still needed, or may be.
     Kept,
-    /// No completion will be proposed any more, and none was under a stamp later than this time. The object's row
-    /// decides.
+    /// No further completion will be proposed, and none was proposed under a stamp after this time. The object's row
+    /// determines whether the references are dead.
     UpToObject(u64),
 }
 
-/// Judges an upload by its row, which was read linearizably. Only a final state ends the proposals of its object.
-pub fn proposed_until<R: Rules>(upload: &Upload) -> UploadFate {
+/// Evaluates an upload's row, which must come from a linearizable read. Its object can be proposed until the upload
+/// reaches a final state.
+pub fn proposed_until<R: Rules>(upload: &Upload) -> UploadVerdict {
     match upload.state {
-        UploadState::Open | UploadState::Completing(_) => UploadFate::Kept,
-        UploadState::Aborted if R::lacks(Flaw::UploadDecidesAlone) => UploadFate::UpToObject(0),
-        UploadState::Completed(_) | UploadState::Aborted => UploadFate::UpToObject(upload.until),
+        UploadState::Open | UploadState::Completing(_) => UploadVerdict::Kept,
+        UploadState::Aborted if R::lacks(Flaw::UploadDecidesAlone) => UploadVerdict::UpToObject(0),
+        UploadState::Completed(_) | UploadState::Aborted => UploadVerdict::UpToObject(upload.until),
     }
 }
 
@@ -94,10 +97,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_go_when_the_grace_is_over_and_nobody_refers_to_them() {
-        let marked = Held::Marked(Mark { since_us: 1000 });
+    fn unreferenced_data_is_removable_after_the_grace_period() {
+        let marked = ReferenceState::Marked(Mark { since_us: 1000 });
         assert!(!removable(marked, 1499, 500) && removable(marked, 1500, 500));
-        assert!(!removable(marked, 0, 500), "a clock that was put back");
-        assert!(!removable(Held::Referenced, u64::MAX, 0) && !removable(Held::Unknown, u64::MAX, 0));
+        assert!(!removable(marked, 0, 500), "the clock was set back");
+        assert!(
+            !removable(ReferenceState::Referenced, u64::MAX, 0) && !removable(ReferenceState::Unknown, u64::MAX, 0)
+        );
     }
 }

@@ -10,63 +10,64 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::row::Block;
 
-/// The data of a block at one replica.
+/// The state of a block's data on one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Data {
-    /// Not here, or not what the name says.
+    /// The data is missing, or does not match the block's hash.
     #[default]
     Absent,
-    /// On disk, and it was seen that the name is theirs.
+    /// The data is on disk, and was verified against the block's hash.
     Verified,
 }
 
-/// Does the request bring the data along?
+/// The payload of a request to store a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Brought {
-    /// Yes.
+pub enum StorePayload {
+    /// The request includes the block's data.
     Data,
-    /// No: only a reference to data that are thought to be here.
+    /// The request has only a reference, because the replica is expected to have the data.
     Nothing,
 }
 
-/// A replica's answer.
+/// A replica's reply to a request to store a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Kept {
-    /// Reference and verified data are on disk.
+pub enum StoreReply {
+    /// The reference and verified data are on disk.
     Both,
-    /// The reference is on disk and the data are not.
+    /// The reference is on disk, but the data is not.
     NeedData,
-    /// Nothing that counts: no room, or no answer that can be used.
+    /// The replica does not count: its disk is full, or it sent no usable reply.
     Neither,
 }
 
-/// What a replica does next. Each step is durable before the following one.
+/// A replica's next action while it stores a block. Each step is durable before the next one starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StoreStep {
-    /// Write the reference, and take away the block's mark.
+    /// Write the reference, and remove the block's mark.
     Refer,
     /// Write the data.
     Fill,
-    /// Read the data that are here, and tell [`Storing::on_look`] whether they are what the name says.
+    /// Read the stored data, verify its hash, and pass the result to [`Storing::on_look`].
     Look,
-    /// Say so to who asked.
-    Answer(Kept),
+    /// Send this reply to the coordinator.
+    Answer(StoreReply),
 }
 
-/// A request to keep a block, at a replica. The block's lock is held from the first step to the last.
+/// A replica's state machine for one request to store a block. The block's lock is held from the first step to the
+/// last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Storing<R> {
-    brought: Brought,
+    brought: StorePayload,
     next: StoreStep,
     rules: PhantomData<R>,
 }
 
 impl<R: Rules> Storing<R> {
-    /// A request that nothing was done about yet.
-    pub fn new(brought: Brought) -> Self {
+    /// Creates the machine for a newly received request.
+    pub fn new(brought: StorePayload) -> Self {
         let next = match brought {
-            Brought::Data if R::lacks(Flaw::DataBeforeReference) => StoreStep::Fill,
-            Brought::Data | Brought::Nothing => StoreStep::Refer,
+            StorePayload::Data if R::lacks(Flaw::DataBeforeReference) => StoreStep::Fill,
+            StorePayload::Data | StorePayload::Nothing => StoreStep::Refer,
         };
         Storing {
             brought,
@@ -75,32 +76,32 @@ impl<R: Rules> Storing<R> {
         }
     }
 
-    /// What to do now.
+    /// The next action.
     pub fn step(&self) -> StoreStep {
         self.next
     }
 
-    /// The step is done and durable.
+    /// Advances after the current step has become durable.
     pub fn on_done(self) -> Self {
         let first = Self::new(self.brought).next;
         let next = match (self.next, self.brought) {
-            (StoreStep::Refer, Brought::Data) if first == StoreStep::Refer => StoreStep::Fill,
+            (StoreStep::Refer, StorePayload::Data) if first == StoreStep::Refer => StoreStep::Fill,
             (StoreStep::Fill, _) if first == StoreStep::Fill => StoreStep::Refer,
-            (StoreStep::Refer, Brought::Nothing) if R::lacks(Flaw::ReferenceWithoutData) => {
-                StoreStep::Answer(Kept::Both)
+            (StoreStep::Refer, StorePayload::Nothing) if R::lacks(Flaw::ReferenceWithoutData) => {
+                StoreStep::Answer(StoreReply::Both)
             }
-            (StoreStep::Refer, Brought::Nothing) => StoreStep::Look,
-            (StoreStep::Refer | StoreStep::Fill, _) => StoreStep::Answer(Kept::Both),
+            (StoreStep::Refer, StorePayload::Nothing) => StoreStep::Look,
+            (StoreStep::Refer | StoreStep::Fill, _) => StoreStep::Answer(StoreReply::Both),
             (StoreStep::Look | StoreStep::Answer(_), _) => self.next,
         };
         Storing { next, ..self }
     }
 
-    /// The data that are here were read and compared with the name.
+    /// Advances after the stored data has been checked against the block's hash.
     pub fn on_look(self, data: Data) -> Self {
         let kept = match data {
-            Data::Verified => Kept::Both,
-            Data::Absent => Kept::NeedData,
+            Data::Verified => StoreReply::Both,
+            Data::Absent => StoreReply::NeedData,
         };
         Storing {
             next: StoreStep::Answer(kept),
@@ -109,31 +110,32 @@ impl<R: Rules> Storing<R> {
     }
 }
 
-/// What was done about a block that is to be kept.
+/// An input to [`Storing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeepEvent {
-    /// This, durably.
+pub enum StoreEvent {
+    /// This step has become durable.
     Done(StoreStep),
-    /// The data that are here were read.
+    /// The stored data was checked, with this result.
     Looked(Data),
-    /// This was said.
-    Answered(Kept),
+    /// This reply was sent.
+    Answered(StoreReply),
 }
 
-impl<R: Rules> Machine<KeepEvent> for Storing<R> {
+impl<R: Rules> Machine<StoreEvent> for Storing<R> {
     type Step = StoreStep;
 
-    fn on(&mut self, event: KeepEvent) -> StoreStep {
+    fn on(&mut self, event: StoreEvent) -> StoreStep {
         *self = match event {
-            KeepEvent::Done(_) => self.on_done(),
-            KeepEvent::Looked(data) => self.on_look(data),
-            KeepEvent::Answered(_) => return self.next,
+            StoreEvent::Done(_) => self.on_done(),
+            StoreEvent::Looked(data) => self.on_look(data),
+            StoreEvent::Answered(_) => return self.next,
         };
         self.next
     }
 }
 
-/// Proof that a block and its reference are on a majority of disks of every active set. Without one no row names it.
+/// Proof that a block and its reference are durable on a majority of every active replica set. A row may refer to a
+/// block only with this proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored(Block);
 
@@ -144,17 +146,18 @@ impl Stored {
     }
 }
 
-/// A block on its way to its replicas, as its coordinator sees it. All answers are to requests under one view.
+/// The coordinator's state machine for storing a block on a quorum. All replies must be to requests under the same
+/// view.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Placing<R> {
     block: Block,
     sets: ReplicaSets,
-    answers: BTreeMap<NodeId, Kept>,
+    replies: BTreeMap<NodeId, StoreReply>,
     rules: PhantomData<R>,
 }
 
 impl<R: Rules> Placing<R> {
-    /// The block, to be sent to all members of `sets`.
+    /// Creates the machine for a block that is sent to all members of `sets`.
     pub fn new(block: Block, sets: ReplicaSets) -> Self {
         let sets = if R::lacks(Flaw::BlockNewestSetOnly) {
             sets.newest_only()
@@ -164,52 +167,52 @@ impl<R: Rules> Placing<R> {
         Placing {
             block,
             sets,
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             rules: PhantomData,
         }
     }
 
-    /// A replica answered.
-    pub fn on_kept(&mut self, from: NodeId, kept: Kept) {
-        self.answers.entry(from).or_insert(kept);
+    /// Records a replica's reply. Only its first reply counts.
+    pub fn on_kept(&mut self, from: NodeId, kept: StoreReply) {
+        self.replies.entry(from).or_insert(kept);
     }
 
-    /// Is it stored?
+    /// Tests whether a quorum has stored the block.
     pub fn verdict(&self) -> Verdict {
-        self.sets.verdict(|node| match self.answers.get(&node) {
-            Some(Kept::Both) => Vote::Yes,
-            Some(Kept::NeedData | Kept::Neither) => Vote::No,
+        self.sets.verdict(|node| match self.replies.get(&node) {
+            Some(StoreReply::Both) => Vote::Yes,
+            Some(StoreReply::NeedData | StoreReply::Neither) => Vote::No,
             None => Vote::Open,
         })
     }
 
-    /// The proof, once it is.
+    /// The proof that a quorum has stored the block, if it has.
     pub fn stored(&self) -> Option<Stored> {
         (self.verdict() == Verdict::Reached).then_some(Stored(self.block))
     }
 
-    /// Did some replica have the reference but not the data?
+    /// Whether some replica has the reference but not the data.
     pub fn needs_data(&self) -> bool {
-        self.answers.values().any(|kept| *kept == Kept::NeedData)
+        self.replies.values().any(|kept| *kept == StoreReply::NeedData)
     }
 }
 
-/// What is concluded about a block that is placed.
+/// The status of a [`Placing`] after a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placed {
-    /// Is it stored?
+pub struct PlacingStatus {
+    /// Whether a quorum has stored the block.
     pub verdict: Verdict,
-    /// Did some replica lack the data?
+    /// Whether some replica is missing the data.
     pub needs_data: bool,
 }
 
-/// It is told what a replica answered.
-impl<R: Rules> Machine<(NodeId, Kept)> for Placing<R> {
-    type Step = Placed;
+/// The input is a replica's reply.
+impl<R: Rules> Machine<(NodeId, StoreReply)> for Placing<R> {
+    type Step = PlacingStatus;
 
-    fn on(&mut self, (from, kept): (NodeId, Kept)) -> Placed {
+    fn on(&mut self, (from, kept): (NodeId, StoreReply)) -> PlacingStatus {
         self.on_kept(from, kept);
-        Placed {
+        PlacingStatus {
             verdict: self.verdict(),
             needs_data: self.needs_data(),
         }
@@ -235,13 +238,13 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_comes_first_and_the_answer_last() {
-        let all = [StoreStep::Refer, StoreStep::Fill, StoreStep::Answer(Kept::Both)];
-        assert_eq!(steps(Storing::new(Brought::Data), Data::Absent), all);
-        let look = |data| steps(Storing::new(Brought::Nothing), data);
+    fn replica_writes_the_reference_first_and_replies_last() {
+        let all = [StoreStep::Refer, StoreStep::Fill, StoreStep::Answer(StoreReply::Both)];
+        assert_eq!(steps(Storing::new(StorePayload::Data), Data::Absent), all);
+        let look = |data| steps(Storing::new(StorePayload::Nothing), data);
         let kept = |kept| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Answer(kept)];
-        assert_eq!(look(Data::Verified), kept(Kept::Both));
-        assert_eq!(look(Data::Absent), kept(Kept::NeedData));
+        assert_eq!(look(Data::Verified), kept(StoreReply::Both));
+        assert_eq!(look(Data::Absent), kept(StoreReply::NeedData));
     }
 
     #[test]
@@ -251,11 +254,11 @@ mod tests {
         let mut placing: Placing<Sound> = Placing::new(Block::default(), sets);
         for node in [3, 4, 5] {
             assert_eq!(placing.stored(), None);
-            placing.on_kept(NodeId(node), Kept::Both);
+            placing.on_kept(NodeId(node), StoreReply::Both);
         }
-        placing.on_kept(NodeId(1), Kept::NeedData);
+        placing.on_kept(NodeId(1), StoreReply::NeedData);
         assert_eq!((placing.verdict(), placing.needs_data()), (Verdict::Pending, true));
-        placing.on_kept(NodeId(2), Kept::Both);
+        placing.on_kept(NodeId(2), StoreReply::Both);
         assert_eq!(placing.stored(), Some(Stored(Block::default())));
     }
 }

@@ -20,10 +20,10 @@ use crate::row::{BlockName, BlockReference};
 
 /// A reference as a source reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Pulled {
+pub struct PulledReference {
     /// The reference.
     pub reference: BlockReference,
-    /// Has the source its data?
+    /// Whether the source has the block's data.
     pub data: Data,
 }
 
@@ -31,59 +31,61 @@ pub struct Pulled {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pulling<R> {
     sources: ReplicaSets,
-    answers: BTreeMap<NodeId, Vec<Pulled>>,
+    replies: BTreeMap<NodeId, Vec<PulledReference>>,
     rules: PhantomData<R>,
 }
 
 impl<R: Rules> Pulling<R> {
-    /// From the sets of every active layout before the newest.
+    /// Creates a pull from `sources`, the replica sets of every active layout before the newest.
     pub fn new(sources: ReplicaSets) -> Self {
         Pulling {
             sources,
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             rules: PhantomData,
         }
     }
 
-    /// A source that has adopted the view reported its references.
-    pub fn on_pulled(&mut self, from: NodeId, references: Vec<Pulled>) {
-        self.answers.insert(from, references);
+    /// Records the references of a source that has adopted the view.
+    pub fn on_pulled(&mut self, from: NodeId, references: Vec<PulledReference>) {
+        self.replies.insert(from, references);
     }
 
-    /// Have enough sources answered?
+    /// Whether a quorum of the sources has replied.
     pub fn is_complete(&self) -> bool {
-        let answered = |node| match self.answers.contains_key(&node) {
+        let vote = |node| match self.replies.contains_key(&node) {
             true => Vote::Yes,
             false => Vote::Open,
         };
-        let one_of_a_majority = R::lacks(Flaw::BlockSyncFromOne) && !self.answers.is_empty();
-        self.sources.verdict(answered) == Verdict::Reached || one_of_a_majority
+        let one_of_a_majority = R::lacks(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
+        self.sources.verdict(vote) == Verdict::Reached || one_of_a_majority
     }
 
-    /// The references to adopt. A dead one does no harm: it will be dropped again.
+    /// The references to store. Storing a dead one is harmless, because it will be dropped again.
     pub fn references(&self) -> impl Iterator<Item = &BlockReference> {
-        self.answers.values().flatten().map(|pulled| &pulled.reference)
+        self.replies.values().flatten().map(|pulled| &pulled.reference)
     }
 
-    /// Is everything here? `data` tells what this node has of a block itself.
+    /// Whether the pull is complete and this node has all data that a source has. `data` returns the state of a block
+    /// on this node.
     pub fn is_synced(&self, data: impl Fn(&BlockReference) -> Data) -> bool {
-        let needed = |pulled: &&Pulled| pulled.data == Data::Verified && !R::lacks(Flaw::BlockSyncedWithoutData);
-        let mut wanted = self.answers.values().flatten().filter(needed);
+        let needed =
+            |pulled: &&PulledReference| pulled.data == Data::Verified && !R::lacks(Flaw::BlockSyncedWithoutData);
+        let mut wanted = self.replies.values().flatten().filter(needed);
         self.is_complete() && wanted.all(|pulled| data(&pulled.reference) == Data::Verified)
     }
 }
 
-/// It is told what a source reported, and says whether enough have answered.
-impl<R: Rules> Machine<(NodeId, Vec<Pulled>)> for Pulling<R> {
+/// The input is a source's references, and the output is [`Pulling::is_complete`].
+impl<R: Rules> Machine<(NodeId, Vec<PulledReference>)> for Pulling<R> {
     type Step = bool;
 
-    fn on(&mut self, (from, references): (NodeId, Vec<Pulled>)) -> bool {
+    fn on(&mut self, (from, references): (NodeId, Vec<PulledReference>)) -> bool {
         self.on_pulled(from, references);
         self.is_complete()
     }
 }
 
-/// It is told which data were not to be had, and says whether everything is here.
+/// The input is the set of blocks that could not be fetched, and the output is [`Pulling::is_synced`].
 impl<R: Rules> Machine<&BTreeSet<BlockName>> for Pulling<R> {
     type Step = bool;
 

@@ -73,7 +73,7 @@ impl Item {
     }
 }
 
-/// What the driver knows about a value row.
+/// The state of a value row, as the driver has loaded it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ValueRow<B> {
     /// The row exists. It belongs to a tombstone, or was not read.

@@ -50,7 +50,7 @@
 //! |---|---|
 //! | `DotReused` | A write is acknowledged as a duplicate of another one. |
 //! | `DotAppliedTwice`, `VectorPurgedWithItem` | A delayed write restores a replaced value. |
-//! | `EarlyDotNotRecorded` | A value arrives after the successor of its successor, and appears beside it. |
+//! | `EarlyDotNotRecorded` | A value arrives after the successor of its successor, and appears as its sibling. |
 //! | `OfferOmitsReplacedDots` | A replica accepts the new value and keeps the old one. |
 //! | `ReplacementNotOffered` | A read omits a value that only one replica has replaced, and the next read returns it again. |
 //! | `ReplacingValueIgnored` | An item that always had a value is read as empty. |

@@ -57,7 +57,7 @@ pub struct Operation<B, R> {
     goal: Goal,
     /// The request of the current round.
     request: Request<B>,
-    /// The dots that each replica reported, if the request asks for any.
+    /// The dots that each replica reported. The list is empty if the request returns no values.
     round: Round<Result<Vec<Dot>, Rejection>>,
     observed: Observed<B>,
     /// Whether the current offer is based on the responses of a quorum, and so reflects every acknowledged write.

@@ -86,8 +86,8 @@ pub(super) struct SyncState<K> {
     last_id: u64,
 }
 
-/// The progress with one source, and the ID of the request that it has to answer. Each request has its own ID, so that a
-/// page is never combined with a vector that was read after it.
+/// The progress with one source, and the ID of the outstanding request. Each request has a separate ID, so that a page
+/// is never combined with a vector that was read after it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Source<K> {
     Starting(u64),
@@ -152,7 +152,8 @@ impl<K: Ord + Clone> SyncState<K> {
 impl<B: Clone> ItemRows<B> {
     /// Returns the item for a [`SourcePage`]. The content of all values must be loaded.
     ///
-    /// A value whose entry or content is missing is reported as lost, so that the receiver does not take it for replaced.
+    /// A value whose entry or content is missing is reported as lost, so that the receiver does not treat it as
+    /// replaced.
     pub fn export<R: Rules>(&self) -> SourceRow<B> {
         let (values, incomplete): (Vec<_>, Vec<_>) = self.to_values().into_iter().partition(Value::is_complete);
         let mut lost = self.lost();

@@ -34,7 +34,7 @@ pub struct Token {
     has_live_value: bool,
 }
 
-/// The dots that the client of a range poll needs no further report of. It is valid for the same or a smaller range.
+/// The dots that a range poll no longer needs to report to its client. It is valid for the same or a smaller range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Marker(pub(super) VersionVector);
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::flaw::{Flaw, Rules};
 use crate::stamp::Incarnation;
 
-/// The name of a write. It is unique within a partition, and says nothing about the order of writes.
+/// The identifier of a write. It is unique within a partition, and implies no order of writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     /// The process that coordinated the write.

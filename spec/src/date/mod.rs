@@ -44,7 +44,7 @@ pub struct Reading {
     pub sent_us: u64,
 }
 
-/// What is known about a node's own clock.
+/// The degree to which a node's own clock is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Trust {
     /// A majority agrees with the clock. On a single node, the clock has not jumped.
@@ -53,7 +53,7 @@ pub enum Trust {
     Retained,
     /// Too few peers have replied since the process started or the clock jumped.
     Unknown,
-    /// The same, and the clock of a peer differs. Either clock may be wrong.
+    /// Like `Unknown`, but the clock of a peer differs. Either clock may be wrong.
     Disputed,
     /// Most peers are ahead by at least this many microseconds, or behind if it is negative.
     Outvoted(i64),
@@ -69,13 +69,14 @@ pub enum Trust {
 /// The time for each purpose, in microseconds since the Unix epoch. All are equal if all clocks are right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dates {
-    /// What is known about the node's clock.
+    /// The degree to which the node's clock is confirmed.
     pub trust: Trust,
     /// An irreversible action is due only if its time is not after this one.
     pub due_us: u64,
     /// The time of new stamps.
     pub stamp_us: u64,
-    /// The creation time of new data, from which its age is counted. In case of doubt, it is too late.
+    /// The creation time of new data, from which its age is counted. If the clock is uncertain, it errs on the late
+    /// side.
     pub creation_us: u64,
     /// The time with which a replica compares new stamps.
     pub admission_us: u64,

@@ -15,7 +15,7 @@ pub const JUMP_MAX_US: u64 = 24 * HOUR_US;
 /// A single node accepts a forward jump after it has run for this long.
 pub const GRACE_US: u64 = 72 * HOUR_US;
 
-/// What a single node persists about the date. All values are in microseconds.
+/// The state that a single node persists about the date. All values are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// The last accepted date, plus the running time since.

@@ -16,57 +16,63 @@ use super::leaves::{Digest, Leaf, LeafSet, Tree};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
 
-/// What is summed up of a partition of rows. Of one of blocks, all references are, and whether the data are there.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::DigestScope as Summed;
+
+/// The state that a digest of a partition of rows covers. A digest of a partition of blocks always covers all
+/// references, and whether their data is present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Summed {
-    /// What its replicas compare for repairs: values, and tombstones since this time (microseconds).
+pub enum DigestScope {
+    /// Live values and recent tombstones, which replicas compare for anti-entropy repair.
     Values {
-        /// The time.
+        /// The time of the oldest tombstones that are included, in microseconds.
         tombstones_since_us: u64,
     },
-    /// What a sync looks at: all tombstones and promises, too.
+    /// Live values, all tombstones and promises, which a sync for a new layout compares.
     Everything,
 }
 
-impl Summed {
+impl DigestScope {
     /// All values and all tombstones, but no promises.
-    pub const ALL_ROWS: Summed = Summed::Values { tombstones_since_us: 0 };
+    pub const ALL_ROWS: DigestScope = DigestScope::Values { tombstones_since_us: 0 };
 }
 
-/// What a replica tells of its copy of a partition.
+/// A replica's report on its copy of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Summary {
-    /// What is there.
+    /// The hash tree over the replica's contents.
     pub tree: Tree,
-    /// Of a partition of rows: no tombstone above it was forgotten until then.
+    /// For a partition of rows, the purge watermark at the time of the report.
     pub floor: Stamp,
 }
 
-/// Who compares its copy with whom.
+/// The participants in a comparison.
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison<'a> {
-    /// The node, which is one of them.
+    /// The node that checks its own copy. It is one of the replicas.
     pub me: NodeId,
     /// The replicas of the partition.
     pub sets: &'a ReplicaSets,
 }
 
-/// The result of the roots that were told so far.
+/// The result of comparing the roots that have been reported so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Roots {
-    /// A quorum has the root of the node.
+    /// A quorum has the same root as this node.
     Alike,
-    /// No quorum will have it, and a quorum can be asked for leaves.
+    /// No quorum can have this node's root, but a quorum has replied and can be queried for leaves.
     Differing,
-    /// More roots are needed, or those of others, and may come.
+    /// The result depends on roots that are still outstanding.
     Open,
-    /// Too few will be told for anything to follow.
+    /// Too few replicas will reply for any conclusion.
     TooFew,
 }
 
 impl Comparison<'_> {
-    /// Is it worth while to wait for more roots? None is expected any more from whom `is_silent`.
-    pub fn judge(self, roots: &BTreeMap<NodeId, Digest>, is_silent: impl Fn(NodeId) -> bool) -> Roots {
+    /// Evaluates the roots that have arrived. `is_silent` is true for the replicas from which no reply is expected any
+    /// more.
+    pub fn evaluate_roots(self, roots: &BTreeMap<NodeId, Digest>, is_silent: impl Fn(NodeId) -> bool) -> Roots {
         let count = |is_counted: &dyn Fn(&Digest) -> bool| {
             self.sets.verdict(|node| match roots.get(&node) {
                 Some(root) if is_counted(root) => Vote::Yes,
@@ -75,12 +81,12 @@ impl Comparison<'_> {
                 None => Vote::Open,
             })
         };
-        let told = count(&|_| true);
+        let reported = count(&|_| true);
         let Some(own) = roots.get(&self.me) else {
-            let is_vain = told == Verdict::Impossible || is_silent(self.me);
-            return if is_vain { Roots::TooFew } else { Roots::Open };
+            let is_hopeless = reported == Verdict::Impossible || is_silent(self.me);
+            return if is_hopeless { Roots::TooFew } else { Roots::Open };
         };
-        match (count(&|root| root == own), told) {
+        match (count(&|root| root == own), reported) {
             (Verdict::Reached, _) => Roots::Alike,
             (Verdict::Pending, _) | (Verdict::Impossible, Verdict::Pending) => Roots::Open,
             (Verdict::Impossible, Verdict::Reached) => Roots::Differing,
@@ -88,10 +94,16 @@ impl Comparison<'_> {
         }
     }
 
-    /// The leaves in which the node may lack something, by what it and the others told. Nothing: too few have.
-    pub fn doubtful(self, told: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
-        let own = &told.get(&self.me)?.tree;
-        differing(own, told, |is_counted| self.is_quorum(is_counted))
+    #[doc(hidden)]
+    pub fn judge(self, roots: &BTreeMap<NodeId, Digest>, is_silent: impl Fn(NodeId) -> bool) -> Roots {
+        self.evaluate_roots(roots, is_silent)
+    }
+
+    /// The leaves in which this node may be missing data, given its own summary and those of the other replicas.
+    /// Returns `None` if there are too few summaries.
+    pub fn doubtful(self, reported: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
+        let own = &reported.get(&self.me)?.tree;
+        differing(own, reported, |is_counted| self.is_quorum(is_counted))
     }
 
     fn is_quorum(self, is_counted: impl Fn(NodeId) -> bool) -> bool {
@@ -100,20 +112,20 @@ impl Comparison<'_> {
     }
 }
 
-/// The leaves of which no quorum tells what `own` has. Nothing: no quorum has told anything.
+/// The leaves for which no quorum reports the same digest as `own`. Returns `None` if no quorum has reported.
 pub(crate) fn differing(
     own: &Tree,
-    told: &BTreeMap<NodeId, Summary>,
+    reported: &BTreeMap<NodeId, Summary>,
     is_quorum: impl Fn(&dyn Fn(NodeId) -> bool) -> bool,
 ) -> Option<LeafSet> {
-    if !is_quorum(&|node| told.contains_key(&node)) {
+    if !is_quorum(&|node| reported.contains_key(&node)) {
         return None;
     }
-    let is_whole = |leaf: &Leaf| {
+    let is_in_sync = |leaf: &Leaf| {
         let has_same = |summary: &Summary| summary.tree.leaf(*leaf) == own.leaf(*leaf);
-        told.values().all(has_same) || is_quorum(&|node| told.get(&node).is_some_and(has_same))
+        reported.values().all(has_same) || is_quorum(&|node| reported.get(&node).is_some_and(has_same))
     };
-    Some(Leaf::all().filter(|leaf| !is_whole(leaf)).collect())
+    Some(Leaf::all().filter(|leaf| !is_in_sync(leaf)).collect())
 }
 
 #[cfg(test)]
@@ -132,7 +144,7 @@ mod tests {
         ReplicaSets::new(vec![(0..NODES).map(NodeId).collect()])
     }
 
-    /// Bit by bit, who holds each row.
+    /// The tree of one node. Bit `n` of `rows[key]` is set if node `n` holds that row.
     fn tree(node: u64, rows: &[u8]) -> Tree {
         let mut tree = Tree::default();
         let held = (0_u8..).zip(rows).filter(|(_, holders)| **holders >> node & 1 == 1);
@@ -142,8 +154,8 @@ mod tests {
 
     fn summaries(trees: impl IntoIterator<Item = (NodeId, Tree)>) -> BTreeMap<NodeId, Summary> {
         let floor = Stamp::ZERO;
-        let told = trees.into_iter().map(|(node, tree)| (node, Summary { tree, floor }));
-        told.collect()
+        let reported = trees.into_iter().map(|(node, tree)| (node, Summary { tree, floor }));
+        reported.collect()
     }
 
     fn all<T>(of: impl Fn(u64) -> T) -> BTreeMap<NodeId, T> {
@@ -152,69 +164,76 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_a_quorum_holds_and_the_node_does_not_is_in_a_doubtful_leaf(
+        fn every_acknowledged_row_missing_on_the_node_is_in_a_doubtful_leaf(
             rows in vectors(any::<u8>(), 0..12),
-            told in any::<u8>(),
+            reported in any::<u8>(),
         ) {
             let (sets, me) = (sets(), NodeId(0));
             let comparison = Comparison { me, sets: &sets };
             let trees = all(|node| tree(node, &rows));
-            let has_told = |node: NodeId| node == me || told >> node.0 & 1 == 1;
+            let has_reported = |node: NodeId| node == me || reported >> node.0 & 1 == 1;
             let mut roots = all(|node| trees[&NodeId(node)].root());
-            roots.retain(|node, _| has_told(*node));
-            let told = summaries(trees.into_iter().filter(|(node, _)| has_told(*node)));
+            roots.retain(|node, _| has_reported(*node));
+            let reported = summaries(trees.into_iter().filter(|(node, _)| has_reported(*node)));
 
-            let doubtful = comparison.doubtful(&told);
+            let doubtful = comparison.doubtful(&reported);
             prop_assert_eq!(doubtful.is_some(), roots.len() > 2);
-            let judged = comparison.judge(&roots, |_| true);
+            let result = comparison.evaluate_roots(&roots, |_| true);
             let expected = match doubtful {
                 None => Roots::TooFew,
                 Some(_) if roots.values().filter(|root| **root == roots[&me]).count() > 2 => Roots::Alike,
                 Some(_) => Roots::Differing,
             };
-            prop_assert_eq!(judged, expected);
+            prop_assert_eq!(result, expected);
             let Some(doubtful) = doubtful else { return Ok(()) };
             for (key, holders) in (0_u8..).zip(&rows) {
                 let is_acknowledged = (holders & 0b11111).count_ones() > 2;
                 if is_acknowledged && holders & 1 == 0 {
-                    prop_assert!(judged != Roots::Alike && doubtful.has(Leaf::of(&[key])));
+                    prop_assert!(result != Roots::Alike && doubtful.has(Leaf::of(&[key])));
                 }
             }
         }
     }
 
     #[test]
-    fn who_holds_what_a_quorum_does_lacks_nothing_whatever_others_lack() {
+    fn leaf_is_doubtful_only_if_no_quorum_agrees_on_it() {
         let (sets, me) = (sets(), NodeId(0));
         let comparison = Comparison { me, sets: &sets };
-        // Two lack a row each, and each leaf has another quorum; of the last row the node has no quorum with it.
+        // Different quorums agree with this node on the first two rows. On the last row, no quorum agrees with it.
         let rows = [0b00111, 0b11001, 0b11111, 0b00011];
         let trees = all(|node| tree(node, &rows));
         let roots = all(|node| trees[&NodeId(node)].root());
-        assert_eq!(comparison.judge(&roots, |_| false), Roots::Differing);
+        assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Differing);
         let doubtful: Vec<Leaf> = comparison.doubtful(&summaries(trees)).unwrap().iter().collect();
         assert_eq!(doubtful, [Leaf::of(&[3])]);
     }
 
     #[test]
-    fn roots_are_waited_for_while_they_may_bring_a_quorum() {
+    fn comparison_waits_while_outstanding_roots_could_form_a_quorum() {
         let (sets, me) = (sets(), NodeId(0));
         let comparison = Comparison { me, sets: &sets };
         let mut roots = BTreeMap::from([(NodeId(1), Digest([1; 8])), (NodeId(2), Digest([1; 8]))]);
-        assert_eq!(comparison.judge(&roots, |_| false), Roots::Open, "its own is not there");
         assert_eq!(
-            comparison.judge(&roots, |node| node == me),
+            comparison.evaluate_roots(&roots, |_| false),
+            Roots::Open,
+            "the node's own root is outstanding"
+        );
+        assert_eq!(
+            comparison.evaluate_roots(&roots, |node| node == me),
             Roots::TooFew,
-            "nor will it be"
+            "the node's own root will not arrive"
         );
         roots.insert(me, Digest([2; 8]));
-        assert_eq!(comparison.judge(&roots, |_| false), Roots::Open);
-        assert_eq!(comparison.judge(&roots, |node| node == NodeId(4)), Roots::Differing);
+        assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Open);
+        assert_eq!(
+            comparison.evaluate_roots(&roots, |node| node == NodeId(4)),
+            Roots::Differing
+        );
         let two = BTreeMap::from([(me, Digest([2; 8])), (NodeId(1), Digest([1; 8]))]);
-        assert_eq!(comparison.judge(&two, |node| node == NodeId(4)), Roots::Open);
-        assert_eq!(comparison.judge(&two, |node| node > NodeId(1)), Roots::TooFew);
+        assert_eq!(comparison.evaluate_roots(&two, |node| node == NodeId(4)), Roots::Open);
+        assert_eq!(comparison.evaluate_roots(&two, |node| node > NodeId(1)), Roots::TooFew);
         roots.insert(NodeId(3), Digest([2; 8]));
         roots.insert(NodeId(4), Digest([2; 8]));
-        assert_eq!(comparison.judge(&roots, |_| false), Roots::Alike);
+        assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Alike);
     }
 }

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::quorum::NodeId;
 
-/// Leaves of a partition. One row that differs costs a look at a thousandth of the others; all leaves are a message of
-/// 10 KiB, and a set of them takes 160 bytes at most.
+/// The number of leaves per partition. One differing row causes about a thousandth of the partition to be compared. A
+/// message with all leaves takes 10 KiB, and a set of leaves at most 160 bytes.
 pub const LEAVES: u16 = 1024;
 
 type Hash = Blake2b<U8>;
@@ -36,36 +36,36 @@ type Hash = Blake2b<U8>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Leaf(u16);
 
-/// Some leaves.
+/// A set of leaves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeafSet([u32; LEAVES as usize / WORD_BITS]);
 
 const WORD_BITS: usize = u32::BITS as usize;
 
-/// How much of a partition somebody asks for.
+/// The part of a partition that a request covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Extent {
-    /// All of it.
+    /// The entire partition.
     Everything,
-    /// What falls into these leaves.
+    /// The entries in these leaves.
     Leaves(LeafSet),
 }
 
-/// Equal for equal contents.
+/// The digest of a leaf or a tree, which is equal for equal contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 8]);
 
-/// The digests of all leaves: of those in which there is anything, in their order. A tree of little takes little.
+/// The digests of a partition's leaves, in order. Empty leaves are omitted, so the tree of a small partition is small.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<(Leaf, Digest)>")]
 pub struct Tree(Vec<(Leaf, Digest)>);
 
-/// Leaves that do not exist, are not in their order, or have nothing in them.
+/// The error for a list of leaves that are out of range, out of order or empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotATree;
 
 impl Leaf {
-    /// The leaf into which this key falls; of a reference to a block, that is the block's name.
+    /// The leaf that contains this key. The key of a block reference is the block's hash.
     pub fn of(key: &[u8]) -> Self {
         let [low, high, ..]: [u8; 8] = Hash::digest(key).into();
         Leaf(u16::from_le_bytes([low, high]) % LEAVES)
@@ -82,22 +82,22 @@ impl Leaf {
 }
 
 impl LeafSet {
-    /// Adds one.
+    /// Adds a leaf to the set.
     pub fn insert(&mut self, leaf: Leaf) {
         self.0[leaf.index() / WORD_BITS] |= 1 << (leaf.index() % WORD_BITS);
     }
 
-    /// Is it among them?
+    /// Whether the set contains `leaf`.
     pub fn has(&self, leaf: Leaf) -> bool {
         self.0[leaf.index() / WORD_BITS] & 1 << (leaf.index() % WORD_BITS) != 0
     }
 
-    /// Are there none?
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         *self == LeafSet::default()
     }
 
-    /// Those that are in the other set too.
+    /// The intersection of the two sets.
     pub fn both(mut self, other: &LeafSet) -> Self {
         self.0
             .iter_mut()
@@ -106,12 +106,12 @@ impl LeafSet {
         self
     }
 
-    /// All of them, in order.
+    /// The leaves in the set, in order.
     pub fn iter(&self) -> impl Iterator<Item = Leaf> {
         Leaf::all().filter(|leaf| self.has(*leaf))
     }
 
-    /// How many there are.
+    /// The number of leaves in the set.
     pub fn count(&self) -> u32 {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
@@ -132,7 +132,7 @@ impl FromIterator<Leaf> for LeafSet {
 }
 
 impl Extent {
-    /// Is what has this key part of it?
+    /// Whether the extent contains the entry with this key.
     pub fn has(&self, key: &[u8]) -> bool {
         match self {
             Extent::Everything => true,
@@ -152,17 +152,18 @@ impl Digest {
 }
 
 impl Tree {
-    /// Takes in what is now held under a key. Everything that one tree takes in is made of parts of the same lengths.
+    /// Adds an entry. The fields in `held` are hashed without separators, so their lengths must be the same for all
+    /// entries of a tree.
     pub fn add(&mut self, key: &[u8], held: &[&[u8]]) {
         self.change(Leaf::of(key), hash(key, held));
     }
 
-    /// Takes out what is held under a key no more.
+    /// Removes an entry that was added with the same arguments.
     pub fn remove(&mut self, key: &[u8], held: &[&[u8]]) {
         self.change(Leaf::of(key), hash(key, held).wrapping_neg());
     }
 
-    /// Takes in everything that the other one did.
+    /// Adds all entries of another tree.
     pub fn add_all(&mut self, other: &Tree) {
         other
             .0
@@ -170,7 +171,7 @@ impl Tree {
             .for_each(|(leaf, digest)| self.change(*leaf, digest.sum()));
     }
 
-    /// Makes the leaves in which the other tree has anything unlike those of every other node.
+    /// Mixes the node's ID into every leaf that is non-empty in `other`, so that those leaves match on no other node.
     pub fn set_apart(&mut self, other: &Tree, me: NodeId) {
         let apart = |digest: &Digest| hash(&digest.0, &[&me.0.to_le_bytes()]);
         other
@@ -181,7 +182,7 @@ impl Tree {
 
     fn change(&mut self, leaf: Leaf, by: u64) {
         let changed = Digest::of_sum(self.leaf(leaf).sum().wrapping_add(by));
-        match self.place(leaf) {
+        match self.position(leaf) {
             Ok(at) if changed == Digest::default() => _ = self.0.remove(at),
             Ok(at) => self.0[at].1 = changed,
             Err(_) if changed == Digest::default() => {}
@@ -189,7 +190,7 @@ impl Tree {
         }
     }
 
-    /// The digest of everything.
+    /// The digest of the entire tree.
     pub fn root(&self) -> Digest {
         let mut hash = Hash::new();
         for (leaf, digest) in &self.0 {
@@ -201,16 +202,16 @@ impl Tree {
 
     /// The digest of one leaf.
     pub fn leaf(&self, leaf: Leaf) -> Digest {
-        self.place(leaf).map_or(Digest::default(), |at| self.0[at].1)
+        self.position(leaf).map_or(Digest::default(), |at| self.0[at].1)
     }
 
-    /// Where a leaf is, or would be.
-    fn place(&self, leaf: Leaf) -> Result<usize, usize> {
+    /// The index of a leaf or, if it is empty, the index at which it would be inserted.
+    fn position(&self, leaf: Leaf) -> Result<usize, usize> {
         self.0.binary_search_by_key(&leaf, |(leaf, _)| *leaf)
     }
 }
 
-/// Of one thing that is held.
+/// The hash of one entry.
 pub(crate) fn hash(key: &[u8], held: &[&[u8]]) -> u64 {
     let mut hash = Hash::new_with_prefix((key.len() as u64).to_le_bytes());
     hash.update(key);
@@ -219,7 +220,7 @@ pub(crate) fn hash(key: &[u8], held: &[&[u8]]) -> u64 {
 }
 
 impl Debug for Tree {
-    /// The root: nobody reads a thousand digests.
+    /// Prints only the root, because a thousand digests would be unreadable.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Tree").field(&self.root()).finish()
     }
@@ -229,8 +230,8 @@ impl TryFrom<Vec<(Leaf, Digest)>> for Tree {
     type Error = NotATree;
 
     fn try_from(leaves: Vec<(Leaf, Digest)>) -> Result<Self, NotATree> {
-        let is_there = |(leaf, digest): &(Leaf, Digest)| leaf.0 < LEAVES && *digest != Digest::default();
-        let is_tree = leaves.iter().all(is_there) && leaves.is_sorted_by(|(one, _), (next, _)| one < next);
+        let is_valid = |(leaf, digest): &(Leaf, Digest)| leaf.0 < LEAVES && *digest != Digest::default();
+        let is_tree = leaves.iter().all(is_valid) && leaves.is_sorted_by(|(one, _), (next, _)| one < next);
         is_tree.then_some(Tree(leaves)).ok_or(NotATree)
     }
 }
@@ -272,7 +273,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_row_that_differs_shows_in_the_root_and_in_its_leaf_alone(rows in rows(), at in any::<Index>(), by in 1_u8..) {
+        fn one_differing_row_changes_only_the_root_and_its_leaf(rows in rows(), at in any::<Index>(), by in 1_u8..) {
             let (key, held) = rows.iter().nth(at.index(rows.len())).unwrap();
             let (mut lost, mut changed) = (rows.clone(), rows.clone());
             lost.remove(key);
@@ -286,32 +287,32 @@ mod tests {
         }
 
         #[test]
-        fn whatever_came_and_went_in_any_order_the_tree_is_that_of_what_is_there(
+        fn tree_depends_only_on_the_current_entries(
             steps in vectors((0..8_u8, any::<u8>()), 0..60),
             of_others in rows(),
         ) {
-            let (mut changed, mut there) = (Tree::default(), Rows::new());
+            let (mut changed, mut expected) = (Tree::default(), Rows::new());
             for (key, held) in steps {
                 let key = vec![key];
-                // What is held already goes.
-                let after = Some(held).filter(|held| there.get(&key) != Some(held));
+                // Repeating the current value removes the entry.
+                let after = Some(held).filter(|held| expected.get(&key) != Some(held));
                 if let Some(after) = after {
                     changed.add(&key, &[&[after]]);
                 }
-                if let Some(before) = there.remove(&key) {
+                if let Some(before) = expected.remove(&key) {
                     changed.remove(&key, &[&[before]]);
                 }
-                there.extend(after.map(|after| (key, after)));
-                prop_assert_eq!(&changed, &tree(&there));
+                expected.extend(after.map(|after| (key, after)));
+                prop_assert_eq!(&changed, &tree(&expected));
             }
-            prop_assert_eq!(&tree(there.iter().rev()), &changed);
+            prop_assert_eq!(&tree(expected.iter().rev()), &changed);
             let mut all = changed;
             all.add_all(&tree(&of_others));
-            prop_assert_eq!(all, tree(there.iter().chain(&of_others)));
+            prop_assert_eq!(all, tree(expected.iter().chain(&of_others)));
         }
 
         #[test]
-        fn what_is_set_apart_is_unlike_everything_that_others_have_and_nothing_else_is(rows in rows(), apart in rows()) {
+        fn set_apart_makes_exactly_the_given_leaves_differ_between_nodes(rows in rows(), apart in rows()) {
             let (whole, others) = (tree(&rows), tree(&apart));
             let of = |me| {
                 let mut tree = whole.clone();
@@ -326,34 +327,37 @@ mod tests {
         }
 
         #[test]
-        fn what_is_asked_for_leaf_by_leaf_is_everything_once(rows in rows(), border in 0..=LEAVES) {
+        fn complementary_extents_cover_each_key_exactly_once(rows in rows(), border in 0..=LEAVES) {
             let (some, others): (Vec<Leaf>, Vec<Leaf>) = Leaf::all().partition(|leaf| leaf.0 < border);
             let halves = [some, others].map(|leaves| Extent::Leaves(leaves.into_iter().collect()));
             for key in rows.keys() {
                 prop_assert_eq!(halves.iter().filter(|half| half.has(key)).count(), 1);
                 prop_assert!(Extent::Everything.has(key));
             }
-            // What a leaf's digest says, it says of the rows of that leaf alone.
+            // A leaf's digest depends only on the rows in that leaf.
             let of_halves = halves.map(|half| tree(rows.iter().filter(|(key, _)| half.has(key))));
             let (whole, empty) = (tree(&rows), Tree::default());
             for leaf in Leaf::all() {
-                let told: Vec<Digest> = of_halves.iter().map(|half| half.leaf(leaf)).collect();
-                prop_assert!(told.contains(&whole.leaf(leaf)) && told.contains(&empty.leaf(leaf)));
+                let reported: Vec<Digest> = of_halves.iter().map(|half| half.leaf(leaf)).collect();
+                prop_assert!(reported.contains(&whole.leaf(leaf)) && reported.contains(&empty.leaf(leaf)));
             }
         }
     }
 
     #[test]
-    fn keys_that_are_alike_are_spread_over_all_leaves() {
+    fn similar_keys_are_spread_over_all_leaves() {
         let keys = (0..20_000_u32).map(|number| [&[b'o'; 17][..], &number.to_be_bytes()].concat());
         let mut counts = BTreeMap::<Leaf, usize>::new();
         keys.for_each(|key| *counts.entry(Leaf::of(&key)).or_default() += 1);
         assert_eq!(counts.len(), usize::from(LEAVES));
-        assert!(counts.values().all(|count| *count < 60), "about twenty in each");
+        assert!(
+            counts.values().all(|count| *count < 60),
+            "expected about twenty keys per leaf"
+        );
     }
 
     #[test]
-    fn a_set_has_what_was_put_into_it() {
+    fn leaf_set_contains_exactly_the_inserted_leaves() {
         let chosen = |leaf: &Leaf| leaf.0.is_multiple_of(7) || leaf.0 == LEAVES - 1;
         let set: LeafSet = Leaf::all().filter(chosen).collect();
         assert!(Leaf::all().all(|leaf| set.has(leaf) == chosen(&leaf)));
@@ -362,23 +366,23 @@ mod tests {
     }
 
     #[test]
-    fn those_in_both_sets_are_left() {
+    fn intersection_keeps_the_leaves_in_both_sets() {
         let every = |nth: u16| Leaf::all().filter(move |leaf| leaf.0.is_multiple_of(nth));
         let (twos, threes): (LeafSet, LeafSet) = (every(2).collect(), every(3).collect());
         assert_eq!(twos.both(&threes), every(6).collect());
     }
 
     #[test]
-    fn leaves_out_of_order_or_without_anything_are_no_tree() {
+    fn unordered_empty_or_out_of_range_leaves_are_rejected() {
         let leaf = |leaf, sum| (Leaf(leaf), Digest::of_sum(sum));
         let fine = vec![leaf(0, 1), leaf(7, 2), leaf(LEAVES - 1, 1)];
         assert_eq!(Tree::try_from(fine.clone()), Ok(Tree(fine)));
-        for unfit in [
+        for invalid in [
             [leaf(7, 1), leaf(7, 2)],
             [leaf(7, 1), leaf(6, 2)],
             [leaf(1, 1), leaf(2, 0)],
         ] {
-            assert_eq!(Tree::try_from(unfit.to_vec()), Err(NotATree));
+            assert_eq!(Tree::try_from(invalid.to_vec()), Err(NotATree));
         }
         assert_eq!(Tree::try_from(vec![leaf(LEAVES, 1)]), Err(NotATree));
     }

@@ -18,55 +18,56 @@ use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{Accepted, Cell, Change, Conditional, Content, Decision, OpId, Reply, Request, Served, Value};
 use crate::stamp::Stamp;
 
-/// So many layouts of a partition may be active at a time. Each costs every operation one more majority.
+/// The maximum number of active layouts of a partition. Each one adds a majority to every operation's quorum.
 pub const ACTIVE_LAYOUTS_MAX: u64 = 3;
 
-/// Stands for election: takes the place of nothing, and of nothing else.
+/// The conditional write of a candidate, which succeeds only if the register holds no value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Nominate<V, R> {
+pub struct Nomination<V, R> {
     candidate: V,
     rules: PhantomData<R>,
 }
 
-/// An election as one candidate's coordinator sees it: [`Written`](crate::register::ConditionalOutcome::Written) if its
-/// candidate is elected, [`Refused`](crate::register::ConditionalOutcome::Refused) with the one that is.
-pub type Election<V, R> = Conditional<V, Nominate<V, R>, R>;
+/// An election, as run by the coordinator of one candidate. It finishes with
+/// [`Written`](crate::register::ConditionalOutcome::Written) if that candidate is elected, and with
+/// [`Refused`](crate::register::ConditionalOutcome::Refused) and the winner if another one is.
+pub type Election<V, R> = Conditional<V, Nomination<V, R>, R>;
 
-/// Why a layout may not follow. Nothing was changed.
+/// The reason why a candidate cannot become the next layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Unfit {
-    /// It is not the successor of the newest layout; this is.
+pub enum CandidateError {
+    /// The candidate does not have this version, which follows that of the newest layout.
     Number(LayoutVersion),
-    /// It does not name the newest layout as the one before.
+    /// The candidate's predecessor hash is not that of the newest layout.
     Previous,
-    /// The number of partitions is fixed by the first layout.
+    /// The candidate changes the number of partitions, which the first layout fixes.
     Partitions,
-    /// A partition has another number of replicas than the layout says, or a replica that is no member.
+    /// The partition does not have as many distinct members for replicas as the replication factor requires.
     Replicas(Partition),
-    /// Too many layouts of this partition are active; wait until one retires.
+    /// The partition has too many active layouts. The candidate must wait until one is retired.
     TooManyActive(Partition),
-    /// The node left this partition while a layout that relies on it is still active; leave the partition as it is.
+    /// The node would re-enter the partition while a layout that relies on its old rows is still active.
     ComesBack(NodeId, Partition),
-    /// The node was declared lost, and is for good: it comes back as a new one.
+    /// The node was declared lost, which is permanent. Its machine can rejoin only as a new node.
     Lost(NodeId),
-    /// It is forced, and its epoch is not above this one.
+    /// The candidate is forced, and its epoch does not exceed this one.
     Epoch(Epoch),
 }
 
-impl<V: Value, R: Rules> Nominate<V, R> {
-    /// This one.
+impl<V: Value, R: Rules> Nomination<V, R> {
+    /// Nominates a candidate.
     pub fn new(candidate: V) -> Self {
-        Nominate {
+        Nomination {
             candidate,
             rules: PhantomData,
         }
     }
 }
 
-impl<V: Value, R: Rules> Change<V> for Nominate<V, R> {
+impl<V: Value, R: Rules> Change<V> for Nomination<V, R> {
     fn decide(&self, current: Option<&Accepted<V>>) -> Decision<V> {
-        // Who asks what was elected, and finds nothing, may leave a tombstone: that is still nothing.
-        match current.and_then(|held| held.content.live()) {
+        // A read that finds no winner can leave a tombstone, which also counts as empty.
+        match current.and_then(|accepted| accepted.content.live()) {
             Some(_) if !R::lacks(Flaw::ElectionOverwrites) => Decision::Refuse,
             Some(_) | None => Decision::Write(Content::Value(self.candidate.clone())),
         }
@@ -83,22 +84,24 @@ impl Value for Layout {
     }
 }
 
-/// The candidacy of `next` among the nodes of `newest`.
+/// Creates the election of the candidate `next` by the storage nodes of `newest`.
 pub fn election<R: Rules>(newest: &Layout, next: Layout) -> Election<Layout, R> {
     let mut op = OpId::default();
     op.0.iter_mut().zip(next.hash()).for_each(|(id, hash)| *id = hash);
-    Conditional::new(electors::<R>(newest), op, Nominate::new(next), u64::MAX)
+    Conditional::new(electors::<R>(newest), op, Nomination::new(next), u64::MAX)
 }
 
-/// Who elects the layout after this one: its storage nodes.
+/// The acceptors in the election of this layout's successor, which are its storage nodes.
 pub fn electors<R: Rules>(layout: &Layout) -> ReplicaSets {
     let elects = |role: Role| role.stores() || R::lacks(Flaw::GatewaysElect);
     let electing = layout.members.iter().filter(|member| elects(member.role));
     ReplicaSets::new(alloc::vec![electing.map(|member| member.id).collect()])
 }
 
-/// An elector answers: as any replica, but a layout is never written without a ballot. `cell` is the election of the
-/// layout after the newest one it knows; an elector that knows the next layout already sends that instead.
+/// Serves an election request like any register request, but rejects writes that have no prepare phase.
+///
+/// `cell` is the register for the successor of the elector's newest layout. An elector that already knows the successor
+/// sends that layout instead.
 pub fn serve_elector<V: Value, R: Rules>(cell: &Cell<V>, request: &Request<V>) -> Served<V> {
     match request {
         Request::Read(_) | Request::Prepare { .. } | Request::Accept(_) => cell.serve::<R>(Stamp::ZERO, request),
@@ -109,62 +112,63 @@ pub fn serve_elector<V: Value, R: Rules>(cell: &Cell<V>, request: &Request<V>) -
     }
 }
 
-/// May `next` follow the newest layout? `lo` is the oldest layout of each partition that is not certified to be retired.
-pub fn fit<R: Rules>(
+/// Checks whether `next` can follow the newest layout. `lo` returns the oldest layout of a partition that no
+/// certificate has retired.
+pub fn check_candidate<R: Rules>(
     knowledge: &Knowledge,
     next: &Layout,
     lo: impl Fn(Partition) -> LayoutVersion,
-) -> Result<(), Unfit> {
+) -> Result<(), CandidateError> {
     let Some(newest) = knowledge.newest() else {
         return Ok(());
     };
     if next.version != newest.version.next() {
-        return Err(Unfit::Number(newest.version.next()));
+        return Err(CandidateError::Number(newest.version.next()));
     }
     if next.previous != newest.hash() {
-        return Err(Unfit::Previous);
+        return Err(CandidateError::Previous);
     }
     if next.assignment.len() != newest.assignment.len() {
-        return Err(Unfit::Partitions);
+        return Err(CandidateError::Partitions);
     }
-    fit_force(knowledge, next)?;
+    check_forced(knowledge, next)?;
     next.partitions()
-        .try_for_each(|partition| fit_partition::<R>(knowledge, next, partition, lo(partition)))
+        .try_for_each(|partition| check_partition::<R>(knowledge, next, partition, lo(partition)))
 }
 
-/// Who is lost stays so, and epochs only rise.
-fn fit_force(knowledge: &Knowledge, next: &Layout) -> Result<(), Unfit> {
+/// Checks that no lost node is a member, and that a forced layout raises the epoch.
+fn check_forced(knowledge: &Knowledge, next: &Layout) -> Result<(), CandidateError> {
     let lost_now = next.forced.iter().flat_map(|forced| &forced.lost);
     let mut lost = knowledge.lost().iter().chain(lost_now);
     if let Some(node) = lost.find(|node| next.member(**node).is_some()) {
-        return Err(Unfit::Lost(*node));
+        return Err(CandidateError::Lost(*node));
     }
     match &next.forced {
-        Some(forced) if forced.epoch <= knowledge.epoch() => Err(Unfit::Epoch(knowledge.epoch())),
+        Some(forced) if forced.epoch <= knowledge.epoch() => Err(CandidateError::Epoch(knowledge.epoch())),
         Some(_) | None => Ok(()),
     }
 }
 
-fn fit_partition<R: Rules>(
+fn check_partition<R: Rules>(
     knowledge: &Knowledge,
     next: &Layout,
     partition: Partition,
     lo: LayoutVersion,
-) -> Result<(), Unfit> {
+) -> Result<(), CandidateError> {
     let replicas = next.replicas(partition);
     let mut distinct: Vec<NodeId> = replicas.clone();
     distinct.sort();
     distinct.dedup();
     if distinct.len() != usize::from(next.replication_factor) || replicas.len() != distinct.len() {
-        return Err(Unfit::Replicas(partition));
+        return Err(CandidateError::Replicas(partition));
     }
-    // A force is the way out when older transitions cannot end.
+    // A forced layout is exempt, because it is the remedy for transitions that cannot finish.
     if next.forced.is_none() && next.version.0.saturating_sub(lo.0) >= ACTIVE_LAYOUTS_MAX {
-        return Err(Unfit::TooManyActive(partition));
+        return Err(CandidateError::TooManyActive(partition));
     }
-    let comes_back = |node: &&NodeId| !may_enter::<R>(knowledge, **node, partition, lo);
-    match replicas.iter().find(comes_back) {
-        Some(node) => Err(Unfit::ComesBack(*node, partition)),
+    let reenters_early = |node: &&NodeId| !may_enter::<R>(knowledge, **node, partition, lo);
+    match replicas.iter().find(reenters_early) {
+        Some(node) => Err(CandidateError::ComesBack(*node, partition)),
         None => Ok(()),
     }
 }
@@ -196,31 +200,31 @@ mod tests {
         }
     }
 
-    fn judged(layout: &Layout) -> Result<(), Unfit> {
-        fit::<Sound>(&Knowledge::of(newest()), layout, |_| LayoutVersion(1))
+    fn check(layout: &Layout) -> Result<(), CandidateError> {
+        check_candidate::<Sound>(&Knowledge::of(newest()), layout, |_| LayoutVersion(1))
     }
 
     #[test]
-    fn only_a_well_formed_successor_is_fit() {
-        assert_eq!(judged(&next(&[1, 2])), Ok(()));
-        assert_eq!(judged(&newest()), Err(Unfit::Number(LayoutVersion(2))));
-        assert_eq!(judged(&next(&[1])), Err(Unfit::Replicas(Partition(0))));
-        assert_eq!(judged(&next(&[1, 1])), Err(Unfit::Replicas(Partition(0))));
-        assert_eq!(judged(&next(&[1, 9])), Err(Unfit::Replicas(Partition(0))));
+    fn only_a_well_formed_successor_is_a_valid_candidate() {
+        assert_eq!(check(&next(&[1, 2])), Ok(()));
+        assert_eq!(check(&newest()), Err(CandidateError::Number(LayoutVersion(2))));
+        assert_eq!(check(&next(&[1])), Err(CandidateError::Replicas(Partition(0))));
+        assert_eq!(check(&next(&[1, 1])), Err(CandidateError::Replicas(Partition(0))));
+        assert_eq!(check(&next(&[1, 9])), Err(CandidateError::Replicas(Partition(0))));
         let orphan = Layout {
             previous: [7; 32],
             ..next(&[1, 2])
         };
-        assert_eq!(judged(&orphan), Err(Unfit::Previous));
+        assert_eq!(check(&orphan), Err(CandidateError::Previous));
         let halved = Layout {
             assignment: vec![vec![0, 1]],
             ..next(&[1, 2])
         };
-        assert_eq!(judged(&halved), Err(Unfit::Partitions));
+        assert_eq!(check(&halved), Err(CandidateError::Partitions));
     }
 
     #[test]
-    fn too_many_active_layouts_and_returning_nodes_wait() {
+    fn candidate_is_rejected_for_too_many_active_layouts_or_early_reentry() {
         let mut knowledge = Knowledge::of(newest());
         let mut last = next(&[1, 2]);
         knowledge.learn(last.clone()).unwrap();
@@ -234,21 +238,25 @@ mod tests {
             last.clone()
         };
         let third = after(&[2, 0]);
-        let judged =
-            |knowledge: &Knowledge, layout: &Layout, lo| fit::<Sound>(knowledge, layout, |_| LayoutVersion(lo));
+        let check = |knowledge: &Knowledge, layout: &Layout, lo| {
+            check_candidate::<Sound>(knowledge, layout, |_| LayoutVersion(lo))
+        };
         assert_eq!(
-            judged(&knowledge, &third, 1),
-            Err(Unfit::ComesBack(NodeId(1), Partition(0)))
+            check(&knowledge, &third, 1),
+            Err(CandidateError::ComesBack(NodeId(1), Partition(0)))
         );
-        assert_eq!(judged(&knowledge, &third, 2), Ok(()));
+        assert_eq!(check(&knowledge, &third, 2), Ok(()));
         knowledge.learn(third).unwrap();
         let fourth = after(&[2, 0]);
-        assert_eq!(judged(&knowledge, &fourth, 1), Err(Unfit::TooManyActive(Partition(0))));
-        assert_eq!(judged(&knowledge, &fourth, 2), Ok(()));
+        assert_eq!(
+            check(&knowledge, &fourth, 1),
+            Err(CandidateError::TooManyActive(Partition(0)))
+        );
+        assert_eq!(check(&knowledge, &fourth, 2), Ok(()));
     }
 
     #[test]
-    fn a_forced_layout_names_nobody_lost_and_a_higher_epoch_and_does_not_wait() {
+    fn forced_layout_needs_a_higher_epoch_and_no_lost_member_but_no_retirement() {
         let force = |epoch, lost: u64, before: &Layout, replicas: &[u16]| Layout {
             version: before.version.next(),
             previous: before.hash(),
@@ -267,36 +275,45 @@ mod tests {
         };
         let newest = newest();
         let mut knowledge = Knowledge::of(newest.clone());
-        let judged = |knowledge: &Knowledge, layout: &Layout| fit::<Sound>(knowledge, layout, |_| LayoutVersion(1));
+        let check =
+            |knowledge: &Knowledge, layout: &Layout| check_candidate::<Sound>(knowledge, layout, |_| LayoutVersion(1));
         assert_eq!(
-            judged(&knowledge, &force(1, 3, &newest, &[0, 1])),
-            Err(Unfit::Lost(NodeId(3)))
+            check(&knowledge, &force(1, 3, &newest, &[0, 1])),
+            Err(CandidateError::Lost(NodeId(3)))
         );
         assert_eq!(
-            judged(&knowledge, &force(0, 4, &newest, &[0, 1])),
-            Err(Unfit::Epoch(Epoch(0)))
+            check(&knowledge, &force(0, 4, &newest, &[0, 1])),
+            Err(CandidateError::Epoch(Epoch(0)))
         );
         let mut last = newest;
         for epoch in 1..=4 {
             let next = force(epoch, 4, &last, &[0, 1]);
-            assert_eq!(judged(&knowledge, &next), Ok(()), "however many are active");
+            assert_eq!(
+                check(&knowledge, &next),
+                Ok(()),
+                "the limit on active layouts does not apply"
+            );
             knowledge.learn(next.clone()).unwrap();
             last = next;
         }
         assert_eq!(
-            judged(&knowledge, &force(4, 4, &last, &[0, 1])),
-            Err(Unfit::Epoch(Epoch(4)))
+            check(&knowledge, &force(4, 4, &last, &[0, 1])),
+            Err(CandidateError::Epoch(Epoch(4)))
         );
         let elected = Layout {
             members: self::newest().members,
             forced: None,
             ..force(5, 4, &last, &[0, 1])
         };
-        assert_eq!(judged(&knowledge, &elected), Err(Unfit::Lost(NodeId(4))), "for good");
+        assert_eq!(
+            check(&knowledge, &elected),
+            Err(CandidateError::Lost(NodeId(4))),
+            "a lost node stays lost"
+        );
     }
 
     #[test]
-    fn no_layout_is_written_without_a_ballot() {
+    fn elector_rejects_an_unconditional_write() {
         let new = Accepted {
             ballot: Stamp::new(5, 1),
             op: OpId::default(),

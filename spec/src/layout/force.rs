@@ -20,40 +20,44 @@ use serde::{Deserialize, Serialize};
 
 use super::table::{LayoutHash, Partition};
 use super::view::Knowledge;
-use crate::quorum::{Left, NodeId};
+use crate::quorum::{NodeId, SurvivorLevel};
 
-/// Counts the decrees of operators, by the numbers that they name. Zero: there was none.
+/// The number that an operator assigns to a forced layout. Zero means that no layout was forced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
-/// A forced layout among all that a cluster may have seen: the greatest is followed. Of two with one epoch, decreed by
-/// operators who did not hear of each other, neither is the better one; that all agree on the same is what matters.
+/// Identifies a forced layout. If two conflict, nodes follow the greater one.
+///
+/// Operators on disconnected sides of a cluster can choose the same epoch. The hash then breaks the tie, which is
+/// arbitrary but the same on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Decree {
-    /// What the operator named; zero: no layout was forced.
+    /// The epoch that the operator chose, or zero if no layout was forced.
     pub epoch: Epoch,
-    /// The layout.
+    /// The hash of the forced layout.
     pub layout: LayoutHash,
 }
 
-/// How a layout was forced, and what that may have cost.
+/// The parameters of a forced layout, and the data that it may have lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Forced {
-    /// The number that the operator named: above every one before.
+    /// The epoch that the operator chose. It exceeds all earlier epochs.
     pub epoch: Epoch,
-    /// Those who count no more, and never will.
+    /// The nodes that are permanently excluded from all quorums and future layouts.
     pub lost: BTreeSet<NodeId>,
-    /// The partitions in which less than a majority of an active layout was left: what was acknowledged last may be
-    /// lost, and older versions may be back. And those of blocks in which a transition still counted on a lost node: it may
-    /// have waited for data that nobody else has.
+    /// The partitions that may have lost data.
+    ///
+    /// If less than a majority of an active layout survived, the latest acknowledged writes may be lost, and older
+    /// versions may reappear. A block partition is also listed if a transition still depended on a lost node, because
+    /// it may have been waiting for blocks that no other node has.
     pub doubtful: BTreeSet<Partition>,
-    /// The partitions of which nobody was left in the oldest active layout: all is lost that newer ones had not copied.
+    /// The partitions with no survivor in the oldest active layout. Only data that newer layouts had copied remains.
     pub gone: BTreeSet<Partition>,
 }
 
 impl Forced {
-    /// What it costs to go on without `lost`, for all that `knowledge` tells.
-    pub fn judge(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
+    /// Determines from `knowledge` which partitions may lose data if the nodes in `lost` are declared lost.
+    pub fn assess(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
         let mut forced = Forced {
             epoch,
             lost,
@@ -64,12 +68,12 @@ impl Forced {
             return forced;
         };
         for partition in newest.partitions() {
-            let left = knowledge.left(partition, &forced.lost);
-            // What newer layouts did not copy yet was at the oldest alone.
-            if left.first().is_none_or(|oldest| *oldest == Left::None) {
+            let left = knowledge.survivors(partition, &forced.lost);
+            // Data that newer layouts have not copied yet exists only in the oldest one.
+            if left.first().is_none_or(|oldest| *oldest == SurvivorLevel::None) {
                 forced.gone.insert(partition);
-            } else if left.iter().any(|left| *left != Left::Enough)
-                || newest.is_of_blocks(partition) && is_counted_on(knowledge, partition, &forced.lost)
+            } else if left.iter().any(|left| *left != SurvivorLevel::Enough)
+                || newest.is_of_blocks(partition) && is_in_older_layout(knowledge, partition, &forced.lost)
             {
                 forced.doubtful.insert(partition);
             }
@@ -77,22 +81,30 @@ impl Forced {
         forced
     }
 
-    /// May it have cost something in this partition?
-    pub(super) fn may_cost(&self, partition: Partition) -> bool {
+    /// The released name of [`assess`](Self::assess).
+    #[doc(hidden)]
+    pub fn judge(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
+        Self::assess(knowledge, epoch, lost)
+    }
+
+    /// Whether the forced layout may have lost data in this partition.
+    pub(super) fn may_have_lost_data(&self, partition: Partition) -> bool {
         self.doubtful.contains(&partition) || self.gone.contains(&partition)
     }
 
-    /// Is what it costs by now no worse than what this one names? Transitions go on between the draft of a layout and its
-    /// force, and with each partition that no longer needs an older layout there may be less to lose.
-    pub fn covers(&self, judged: &Forced) -> bool {
-        let mut doubtful = judged.doubtful.iter();
-        judged.gone.is_subset(&self.gone) && doubtful.all(|partition| self.may_cost(*partition))
+    /// Whether the loss in the later assessment `current` is no worse than the loss in this one.
+    ///
+    /// Transitions continue between drafting a layout and forcing it, so the assessment can change. For example, a
+    /// partition that no longer needs an older layout may have less to lose.
+    pub fn covers(&self, current: &Forced) -> bool {
+        let mut doubtful = current.doubtful.iter();
+        current.gone.is_subset(&self.gone) && doubtful.all(|partition| self.may_have_lost_data(*partition))
     }
 }
 
-/// Does an older layout that is still active name one of these? A majority has every row that was acknowledged; but where
-/// its disks lost a block since, new owners wait for the nodes that do not answer.
-fn is_counted_on(knowledge: &Knowledge, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
+/// Whether one of these nodes is a replica in an active layout other than the newest. A majority has every acknowledged
+/// row, but if its disks have since lost a block, new owners wait for the unreachable nodes.
+fn is_in_older_layout(knowledge: &Knowledge, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
     let active = knowledge.replicas(partition, knowledge.view(partition));
     let older = active.iter().rev().skip(1);
     older.flatten().any(|node| nodes.contains(node))
@@ -109,31 +121,31 @@ mod tests {
 
     const P: Partition = Partition(0);
 
-    /// Layout 1 over the first three of five nodes.
+    /// Layout 1, with replicas on the first three of five nodes.
     fn one() -> Layout {
         Layout::test(5, 1, &[0, 1, 2])
     }
 
-    /// From the first three of five nodes to the last three.
+    /// A transition from the first three of five nodes to the last three.
     fn moving() -> Knowledge {
         let mut knowledge = Knowledge::of(one());
         knowledge.learn(one().then(&[2, 3, 4])).unwrap();
         knowledge
     }
 
-    /// What one knows after these are declared lost; of the others, these hold the partition then.
+    /// Adds a forced layout that declares the nodes in `lost` lost, and assigns the partition to `replicas`.
     fn after(mut knowledge: Knowledge, lost: &[u64], replicas: &[u64]) -> Knowledge {
         let newest = knowledge.newest().unwrap().clone();
         let lost: BTreeSet<NodeId> = lost.iter().copied().map(NodeId).collect();
         let left = newest.members.iter().filter(|member| !lost.contains(&member.id));
         let members: Vec<Member> = left.cloned().collect();
-        let place = |id: &u64| members.iter().position(|member| member.id.0 == *id).unwrap() as u16;
+        let index = |id: &u64| members.iter().position(|member| member.id.0 == *id).unwrap() as u16;
         let next = Layout {
             version: newest.version.next(),
             previous: newest.hash(),
             replication_factor: replicas.len() as u8,
-            assignment: vec![replicas.iter().map(place).collect()],
-            forced: Some(Forced::judge(&knowledge, Epoch(1), lost)),
+            assignment: vec![replicas.iter().map(index).collect()],
+            forced: Some(Forced::assess(&knowledge, Epoch(1), lost)),
             members,
             ..newest
         };
@@ -148,68 +160,65 @@ mod tests {
     }
 
     #[test]
-    fn what_it_may_cost_is_judged_by_partition() {
+    fn possible_loss_is_assessed_per_partition() {
         let knowledge = Knowledge::of(one());
-        let judged = |lost: &[u64]| {
-            let forced = Forced::judge(&knowledge, Epoch(1), lost.iter().copied().map(NodeId).collect());
+        let assess = |lost: &[u64]| {
+            let forced = Forced::assess(&knowledge, Epoch(1), lost.iter().copied().map(NodeId).collect());
             (forced.doubtful.len(), forced.gone.len())
         };
-        assert_eq!(judged(&[]), (0, 0));
-        assert_eq!(judged(&[1, 4, 5]), (0, 0));
-        assert_eq!(judged(&[1, 2]), (2, 0), "of rows, and of blocks");
-        assert_eq!(judged(&[1, 2, 3]), (0, 2));
+        assert_eq!(assess(&[]), (0, 0));
+        assert_eq!(assess(&[1, 4, 5]), (0, 0));
+        assert_eq!(assess(&[1, 2]), (2, 0), "the row and block partitions");
+        assert_eq!(assess(&[1, 2, 3]), (0, 2));
     }
 
     #[test]
-    fn a_transition_with_a_majority_left_in_one_layout_alone_is_doubtful() {
+    fn transition_is_doubtful_if_only_one_layout_keeps_a_majority() {
         let knowledge = moving();
-        let forced = Forced::judge(&knowledge, Epoch(1), BTreeSet::from([4, 5].map(NodeId)));
+        let forced = Forced::assess(&knowledge, Epoch(1), BTreeSet::from([4, 5].map(NodeId)));
         assert_eq!((forced.doubtful.len(), forced.gone.len()), (2, 0));
     }
 
     #[test]
-    fn blocks_for_which_a_transition_may_wait_are_doubtful_and_rows_are_not() {
-        let judged = |lost: u64| Forced::judge(&moving(), Epoch(1), BTreeSet::from([NodeId(lost)]));
+    fn losing_one_old_owner_in_a_transition_makes_only_blocks_doubtful() {
+        let assess = |lost: u64| Forced::assess(&moving(), Epoch(1), BTreeSet::from([NodeId(lost)]));
         let blocks: BTreeSet<Partition> = one().block_partitions().collect();
-        assert_eq!((judged(1).doubtful, judged(1).gone.len()), (blocks, 0));
-        assert!(judged(5).doubtful.is_empty(), "nobody copies from a new owner");
+        assert_eq!((assess(1).doubtful, assess(1).gone.len()), (blocks, 0));
+        assert!(assess(5).doubtful.is_empty(), "a new owner is not a source");
     }
 
     #[test]
-    fn what_costs_less_than_was_named_is_covered_and_what_costs_more_is_not() {
+    fn assessment_covers_a_smaller_loss_but_not_a_larger_one() {
         let mut moved = moving();
         let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
         for partition in one().partitions() {
-            moved.hear(partition, View { lo, hi });
+            moved.adopt_view(partition, View { lo, hi });
         }
-        let judged = |knowledge: &Knowledge, lost: &[u64]| {
+        let assess = |knowledge: &Knowledge, lost: &[u64]| {
             let lost = lost.iter().copied().map(NodeId).collect();
-            Forced::judge(knowledge, Epoch(1), lost)
+            Forced::assess(knowledge, Epoch(1), lost)
         };
-        // Blocks are doubtful, then nothing is; or all is gone, then doubtful.
+        // With one node lost, blocks go from doubtful to safe. With four, all partitions go from gone to doubtful.
         for lost in [&[1][..], &[1, 2, 3, 4]] {
-            let (named, now) = (judged(&moving(), lost), judged(&moved, lost));
+            let (named, now) = (assess(&moving(), lost), assess(&moved, lost));
             assert!(named.covers(&named) && named.covers(&now), "{lost:?}");
             assert!(!now.covers(&named), "{lost:?}");
         }
         let lost = [3, 4, 5];
-        let (named, now) = (judged(&moving(), &lost), judged(&moved, &lost));
-        assert!(!named.covers(&now), "what was doubtful is gone");
+        let (named, now) = (assess(&moving(), &lost), assess(&moved, &lost));
+        assert!(!named.covers(&now), "doubtful partitions are now gone");
     }
 
     #[test]
-    fn a_majority_that_is_left_stays_what_is_needed() {
+    fn quorum_size_is_unchanged_if_a_majority_survives() {
         let knowledge = after(Knowledge::of(one()), &[1], &[2, 3, 4]);
         assert!(reaches(&knowledge, &[2, 3]));
-        assert!(
-            !reaches(&knowledge, &[2, 4]),
-            "a majority of the new ones, and one of the old"
-        );
-        assert!(!reaches(&knowledge, &[1, 2, 4]), "the lost do not count");
+        assert!(!reaches(&knowledge, &[2, 4]), "the old layout has no majority");
+        assert!(!reaches(&knowledge, &[1, 2, 4]), "lost nodes do not count");
     }
 
     #[test]
-    fn all_that_are_left_of_a_lost_majority_are_needed() {
+    fn quorum_needs_all_survivors_if_a_majority_is_lost() {
         let knowledge = after(Knowledge::of(one()), &[1, 2], &[3, 4, 5]);
         assert!(reaches(&knowledge, &[3, 4]));
         assert!(!reaches(&knowledge, &[4, 5]));
@@ -219,18 +228,18 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_is_left_the_new_owners_begin_with_each_other() {
+    fn new_owners_sync_from_each_other_if_no_old_owner_survives() {
         let knowledge = after(Knowledge::of(one()), &[1, 2, 3], &[4, 5]);
         assert!(reaches(&knowledge, &[4, 5]));
         let sources = Sources::of::<Sound>(&knowledge, NodeId(4), P, Health::Whole);
         assert_eq!(sources.pulled(), vec![NodeId(4), NodeId(5)]);
         let certificate = |lo| Certificate::of::<Sound>(&knowledge, NodeId(4), P, lo, |_| LayoutVersion(2));
-        assert_eq!(certificate(LayoutVersion(1)), None, "nobody is left to have anything");
+        assert_eq!(certificate(LayoutVersion(1)), None, "layout 1 has no survivors");
         assert!(certificate(LayoutVersion(2)).is_some());
     }
 
     #[test]
-    fn who_is_left_of_a_lost_majority_retires_nothing_and_no_more_do_the_lost() {
+    fn retirement_needs_a_synced_majority_of_surviving_nodes() {
         let knowledge = moving();
         let certificate = |knowledge: &Knowledge, synced: &'static [u64]| {
             let synced = |node: NodeId| LayoutVersion(if synced.contains(&node.0) { 2 } else { 1 });
@@ -238,15 +247,15 @@ mod tests {
         };
         assert!(certificate(&knowledge, &[4, 5]).is_some());
         let one_lost = after(knowledge.clone(), &[5], &[1, 2, 3]);
-        assert_eq!(certificate(&one_lost, &[4, 5]), None, "the lost do not count");
+        assert_eq!(certificate(&one_lost, &[4, 5]), None, "lost nodes do not count");
         assert!(certificate(&one_lost, &[3, 4, 5]).is_some());
-        // 3 may have missed what 4 and 5 acknowledged with two of layout 1, who are there.
+        // Node 3 may have missed a write that was acknowledged by nodes 4 and 5 and by two survivors of layout 1.
         let two_lost = after(knowledge, &[4, 5], &[1, 2, 3]);
         assert_eq!(certificate(&two_lost, &[3, 4, 5]), None);
     }
 
     #[test]
-    fn who_is_lost_serves_nobody_once_it_knows() {
+    fn node_rejects_requests_once_it_learns_that_it_is_lost() {
         let knowledge = after(Knowledge::of(one()), &[1], &[2, 3, 4]);
         let view = View {
             lo: LayoutVersion(1),

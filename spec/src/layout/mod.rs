@@ -1,7 +1,7 @@
 //! Layouts: the assignment of partitions to nodes, and the transition from one layout to the next.
 //!
-//! A layout is an immutable, versioned table ([`Layout`]). A node's [`Knowledge`] of layouts only grows ([`take_in`]).
-//! [`Footing::admit`] implements epoch fencing: it compares a request's view with the node's own, and returns the proof
+//! A layout is an immutable, versioned table ([`Layout`]). A node's [`Knowledge`] of layouts only grows ([`apply_update`]).
+//! [`FencingState::admit`] implements epoch fencing: it compares a request's view with the node's own, and returns the proof
 //! [`Admitted`], which is required to access any row.
 //!
 //! A transition has these steps (claims C6 to C8):
@@ -15,34 +15,64 @@
 //!
 //! If too many nodes are lost for this, an operator forces the next layout ([`Forced`]).
 
+mod announcements;
 pub mod assign;
+mod create;
 mod elect;
-mod footing;
+mod fencing;
 mod force;
-mod heard;
-mod make;
-mod news;
 mod retire;
 mod sync;
-mod sync_less;
+mod sync_digests;
 mod sync_pages;
 mod sync_sources;
 mod table;
+mod update;
 mod view;
 
 #[cfg(test)]
 mod sync_tests;
 
-pub use elect::{ACTIVE_LAYOUTS_MAX, Election, Nominate, Unfit, election, electors, fit, serve_elector};
-pub use footing::{Footing, Part};
+pub use announcements::{AnnouncementSet, retains_permanently};
+pub use create::{LayoutRequirements, barred, first, initial, successor};
+pub use elect::{
+    ACTIVE_LAYOUTS_MAX, CandidateError, Election, Nomination, check_candidate, election, electors, serve_elector,
+};
+pub use fencing::{FencingState, Tenure};
 pub use force::{Decree, Epoch, Forced};
-pub use heard::{Heard, keeps_for_good};
-pub use make::{Wanted, barred, first, initial, successor};
-pub use news::{Contradiction, News, Tiding, take_in};
 pub use retire::{Announcement, Certificate, Droppable, may_enter};
 pub use sync::{GatedRow, Sync, SyncInput, SyncStep, Synced, is_open};
-pub use sync_less::{Compared, is_set_apart, name_of};
+pub use sync_digests::{DigestComparison, is_set_apart, row_digest};
 pub use sync_pages::{Pulled, pulled_rows};
 pub use sync_sources::{Health, Sources};
 pub use table::{Layout, LayoutHash, LayoutMark, LayoutVersion, Member, Partition};
+pub use update::{Contradiction, LayoutDelta, LayoutUpdate, apply_update};
 pub use view::{Admitted, Knowledge, LearnError, Learned, Refusal, View};
+
+// Released names of items that have been renamed.
+#[doc(hidden)]
+pub use announcements::AnnouncementSet as Heard;
+#[doc(hidden)]
+pub use announcements::retains_permanently as keeps_for_good;
+#[doc(hidden)]
+pub use create::LayoutRequirements as Wanted;
+#[doc(hidden)]
+pub use elect::CandidateError as Unfit;
+#[doc(hidden)]
+pub use elect::Nomination as Nominate;
+#[doc(hidden)]
+pub use elect::check_candidate as fit;
+#[doc(hidden)]
+pub use fencing::FencingState as Footing;
+#[doc(hidden)]
+pub use fencing::Tenure as Part;
+#[doc(hidden)]
+pub use sync_digests::DigestComparison as Compared;
+#[doc(hidden)]
+pub use sync_digests::row_digest as name_of;
+#[doc(hidden)]
+pub use update::LayoutDelta as News;
+#[doc(hidden)]
+pub use update::LayoutUpdate as Tiding;
+#[doc(hidden)]
+pub use update::apply_update as take_in;

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::table::{Layout, LayoutVersion, Partition};
 use super::view::Knowledge;
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{Left, NodeId, ReplicaSets, Verdict, Vote};
+use crate::quorum::{NodeId, ReplicaSets, SurvivorLevel, Verdict, Vote};
 
-/// Proof that a majority of a layout's replicas of a partition is synced for it: a quorum of those that are left of it,
-/// where some were declared lost since, for what they said of themselves helps nobody now.
+/// Proof that a majority of a partition's replicas in a layout is synced for that layout. Announcements from nodes that
+/// have since been declared lost do not count, because their data is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Certificate {
     partition: Partition,
@@ -32,20 +32,20 @@ pub struct Droppable {
     entered: LayoutVersion,
 }
 
-/// A node says that it is synced. True forever once said.
+/// A node's statement that it has synced a partition for a layout. It never becomes false.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Who.
+    /// The node that is synced.
     pub node: NodeId,
-    /// For which partition.
+    /// The partition that it has synced.
     pub partition: Partition,
-    /// For which layout.
+    /// The layout for which it is synced.
     pub version: LayoutVersion,
 }
 
 impl Certificate {
-    /// May `me` take `lo` for the oldest active layout of the partition? `synced` is the newest layout for which a node
-    /// was heard to be synced.
+    /// Returns a certificate if `me` can make `lo` the oldest active layout of the partition. `synced` returns the
+    /// newest layout for which a node is known to be synced.
     pub fn of<R: Rules>(
         knowledge: &Knowledge,
         me: NodeId,
@@ -55,10 +55,10 @@ impl Certificate {
     ) -> Option<Self> {
         let layout = knowledge.layout(lo)?;
         let replicas = knowledge.set::<R>(layout, partition)?;
-        // Who synced has what was acknowledged before. What came after is on a majority of this layout, and where that is
-        // lost it may be only at those of the older ones (found by review).
-        let left = Left::of(replicas.nodes().len(), layout.replicas(partition).len());
-        if left != Left::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
+        // A synced node has the values that were acknowledged before its sync. Later values are on a majority of this
+        // layout, and if that majority is lost, they may survive only on replicas of the older layouts.
+        let left = SurvivorLevel::of(replicas.nodes().len(), layout.replicas(partition).len());
+        if left != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
             return None;
         }
         let is_synced = |node| synced(node) >= lo;
@@ -72,19 +72,19 @@ impl Certificate {
         enough.then_some(Certificate { partition, lo })
     }
 
-    /// The partition that it is about.
+    /// The partition to which the certificate applies.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// What may be the oldest active layout.
+    /// The layout that can become the oldest active one.
     pub fn lo(&self) -> LayoutVersion {
         self.lo
     }
 }
 
 impl Droppable {
-    /// May `me`, which left the partition, delete what it holds there?
+    /// Returns a proof if `me` has left the partition and can delete its rows. `synced` is as in [`Certificate::of`].
     pub fn of<R: Rules>(
         knowledge: &Knowledge,
         me: NodeId,
@@ -95,25 +95,26 @@ impl Droppable {
         let newest = knowledge.newest()?;
         let retired = view.lo == view.hi || R::lacks(Flaw::DropsUnretired);
         let mut replicas = newest.replicas(partition).into_iter();
-        let everybody = replicas.all(|node| synced(node) >= newest.version) || R::lacks(Flaw::DropsEarly);
+        let all_synced = replicas.all(|node| synced(node) >= newest.version) || R::lacks(Flaw::DropsEarly);
         let entered = knowledge.entered(me, partition)?;
-        (retired && everybody && !newest.holds(me, partition)).then_some(Droppable { partition, entered })
+        (retired && all_synced && !newest.holds(me, partition)).then_some(Droppable { partition, entered })
     }
 
-    /// The partition.
+    /// The partition whose rows can be deleted.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// The layout at which the node had entered: the rows stored under it go.
+    /// The layout at which the node had entered the partition. The rows stored under this layout can be deleted.
     pub fn entered(&self) -> LayoutVersion {
         self.entered
     }
 }
 
-/// May `node` hold `partition` in the layout that follows the newest one? Not if it left while a layout that it was in
-/// is still active: it would have to forget the rows which that layout relies on. `lo` is the oldest layout that is not
-/// certified to be retired.
+/// Whether the next layout can assign `partition` to `node`.
+///
+/// A node cannot re-enter while a layout from before it left is still active, because it would have to discard rows
+/// that this layout relies on. `lo` is the oldest layout that no certificate has retired.
 pub fn may_enter<R: Rules>(knowledge: &Knowledge, node: NodeId, partition: Partition, lo: LayoutVersion) -> bool {
     let Some(newest) = knowledge.newest() else { return true };
     let holds = |layout: &Layout| layout.holds(node, partition);
@@ -128,7 +129,7 @@ mod tests {
 
     const P: Partition = Partition(0);
 
-    /// Nodes 1, 2, 3, then 2, 3, 4.
+    /// A transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
     fn moved() -> Knowledge {
         let one = Layout::test(4, 1, &[0, 1, 2]);
         let two = one.then(&[1, 2, 3]);
@@ -161,7 +162,7 @@ mod tests {
         knowledge
             .retire(&Certificate::of::<Sound>(&knowledge, NodeId(1), P, LayoutVersion(2), synced(&[2, 3])).unwrap());
         assert_eq!(droppable(&knowledge, 1, &[2, 3]), None);
-        assert_eq!(droppable(&knowledge, 2, &[2, 3, 4]), None, "it is an owner");
+        assert_eq!(droppable(&knowledge, 2, &[2, 3, 4]), None, "node 2 is still an owner");
         assert_eq!(
             droppable(&knowledge, 1, &[2, 3, 4]).unwrap().entered(),
             LayoutVersion(1)
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_comes_back_while_a_layout_from_before_it_left_is_active() {
+    fn node_cannot_reenter_while_a_layout_from_before_it_left_is_active() {
         let knowledge = moved();
         let may_enter = |node, lo| may_enter::<Sound>(&knowledge, NodeId(node), P, LayoutVersion(lo));
         assert!(!may_enter(1, 1));

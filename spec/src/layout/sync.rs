@@ -40,16 +40,16 @@ use super::table::LayoutVersion;
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
 use crate::quorum::{NodeId, Verdict, Vote};
-use crate::register::{Accepted, Ask, Attempt, Reply, Settle, SettleOutcome, Step, Value};
+use crate::register::{Accepted, Attempt, Reply, RoundRequest, Settle, SettleOutcome, Step, Value};
 use crate::stamp::Stamp;
 
-/// The sync of one partition at one new owner. Lives in memory, and may begin again at any moment.
+/// The sync of one partition on one new owner. Its state is not durable, and it can be restarted at any time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sync<K, V, R> {
     sources: Sources,
     round: u32,
     from: Option<K>,
-    /// What the own floor was raised to; nothing: it was not yet.
+    /// The stamp to which this sync has raised the node's floor, or `None` if it has not done so yet.
     floor: Option<Stamp>,
     /// The start and the end of the keys of gates and fences, until the node is open.
     gates: Option<(K, K)>,
@@ -59,17 +59,17 @@ pub struct Sync<K, V, R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Phase<K, V, R> {
-    /// Asking for a page of rows.
+    /// Waiting for the sources to return a page of rows.
     Pulling(Pages<K, V>),
     /// The settled rows of the page are being copied.
     Copying(Page<K>),
-    /// The others are settled, one after the other.
+    /// The unsettled rows of the page are being settled, one at a time.
     Settling {
         page: Page<K>,
         key: K,
         settle: Settle<V, R>,
     },
-    /// It is over.
+    /// The sync has finished.
     Done,
     /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `floor` is raised.
     StoringGates { next: Option<K>, floor: Stamp },
@@ -77,72 +77,72 @@ enum Phase<K, V, R> {
     Opening,
 }
 
-/// What is left of a page.
+/// The remaining work for a page.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Page<K> {
-    /// To be settled, above these stamps.
+    /// The rows to settle, each with the stamp that its ballot must exceed.
     unsettled: Vec<(K, Stamp)>,
     bound: Option<K>,
 }
 
-/// What a sync wants next. Records of it have the announcement in the place of the proof.
+/// The next action of a sync's driver. `D` is the result: a proof on a node, and only the announcement in a trace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SyncStep<K, V, D = Synced> {
-    /// More answers.
+    /// Wait for more replies.
     Wait,
-    /// The rows from this key on, of every node that [`Sources::pulled`] names, itself included.
+    /// Request a page of rows from every node in [`Sources::pulled`], which can include this node.
     Pull {
-        /// Comes back with the answers.
+        /// The number to pass back with the replies.
         round: u32,
-        /// The first key; nothing: from the beginning.
+        /// The first key, or `None` for the start of the partition.
         from: Option<K>,
     },
-    /// The own floor raised to this one, unless it is higher, and made durable, then a call of [`Sync::on_raised`]. From
-    /// then on the node is open ([`is_open`]).
+    /// Durably raise the node's floor to at least this stamp, and then call [`Sync::on_raised`]. From then on, the node
+    /// is open ([`is_open`]).
     Raise(Stamp),
-    /// These rows taken into the own ones by [`Cell::copy`](crate::register::Cell::copy) and made durable, then a call of [`Sync::on_copied`].
+    /// Durably store these rows with [`Cell::copy`](crate::register::Cell::copy), and then call [`Sync::on_copied`].
     Copy(Vec<(K, Accepted<V>)>),
-    /// This request sent to every node that [`Sources::settled`] names, itself included.
-    Ask(K, Ask<V>),
-    /// A call of [`Sync::again`] with a fresh stamp above this one, after a pause if others compete.
+    /// Send this request for the row to every node in [`Sources::settled`], including this node.
+    Ask(K, RoundRequest<V>),
+    /// Call [`Sync::again`] with a fresh stamp, after a backoff if there is contention.
     Again {
-        /// The newest stamp seen.
+        /// The highest stamp seen, which the fresh stamp must exceed.
         above: Stamp,
     },
-    /// A live row may not be settled, for its bucket is being deleted, or is: a call of [`Sync::on_gated`], after a pause
-    /// if the bucket is there. A deletion that was abandoned has to be taken over, or this waits forever.
+    /// A live row cannot be settled, because its bucket is being deleted or has been. Call [`Sync::on_gated`], after a
+    /// backoff if the bucket still exists. The driver must take over an abandoned deletion, or the sync waits forever.
     Gated(K),
-    /// This made durable, then announced.
+    /// Persist the announcement, and then send it to the other nodes.
     Done(D),
 }
 
-/// What became of the bucket of a row that the gate keeps from being settled.
+/// The state of the bucket whose closed gate prevents a row from being settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum GatedRow {
-    /// It is there, or its deletion is not decided.
+    /// The bucket exists, or its deletion is undecided.
     BucketThere,
-    /// It is gone for good: nobody will ask for the row.
+    /// The bucket is permanently deleted, so no client will read the row.
     BucketGone,
 }
 
-/// What a sync is told: its methods, as values.
+/// An event for a sync. Most variants correspond to a method of [`Sync`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncInput<K, V> {
-    /// Begin.
+    /// Starts the sync.
     Start,
-    /// What a source holds, in answer to the pull of this round.
+    /// A source's reply to the pull of this round.
     Pulled(u32, NodeId, Pulled<K, V>),
-    /// The own floor is raised.
+    /// The node has raised its floor.
     Raised,
-    /// The rows are copied, but for those that a promise above this stamp kept out.
+    /// The node has copied the rows, except for these, which it rejected because it has promised the given stamps.
     Copied(Vec<(K, Stamp)>),
-    /// Go on under this stamp.
+    /// The fresh stamp that [`SyncStep::Again`] requested.
     Again(Stamp),
-    /// A reply to the request of this round.
+    /// A replica's reply to the settling request of this round.
     Reply(u32, NodeId, Reply<V>),
-    /// Nodes had ample time.
+    /// The straggler timeout expired.
     Patience,
-    /// What became of the bucket of the row that is settled.
+    /// The state of the bucket of the row that is being settled.
     Gated(GatedRow),
     /// The row that is being settled belongs to a shard, and the driver has handled it instead
     /// ([`repair_route`](crate::shard::ShardMap::repair_route)).
@@ -167,23 +167,23 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
     }
 }
 
-/// Proof that a node holds, of a partition, everything that was acknowledged under older layouts.
+/// Proof that a node holds every value of a partition that was acknowledged under older layouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Synced(Announcement);
 
 impl Synced {
-    pub(super) fn of(said: Announcement) -> Self {
-        Synced(said)
+    pub(super) fn of(announcement: Announcement) -> Self {
+        Synced(announcement)
     }
 
-    /// What is made durable and told to everybody.
+    /// The announcement to persist and send to the other nodes.
     pub fn announcement(&self) -> Announcement {
         self.0
     }
 }
 
 impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
-    /// A sync from these sources, for a node that is already open or a partition without gates and fences.
+    /// Creates a sync for a node that is already open, or for a partition without gates and fences.
     pub fn new(sources: Sources) -> Self {
         Sync {
             sources,
@@ -196,8 +196,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
     }
 
-    /// A sync for a node that is not open yet. It first pulls and copies the gates and fences, whose keys are in `gates`,
-    /// and only then returns [`SyncStep::Raise`]. These are ordinary pulls, which all releases serve.
+    /// Creates a sync for a node that is not open yet. It first pulls and copies the gates and fences, whose keys are
+    /// in `gates`, and only then returns [`SyncStep::Raise`]. These are ordinary pulls, which all releases serve.
     pub fn entering(sources: Sources, gates: Range<K>) -> Self {
         let is_skipped = R::lacks(Flaw::OpensBeforeGates) || R::lacks(Flaw::CopyBeforeSync);
         let mut sync = Sync::new(sources);
@@ -206,12 +206,12 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         sync
     }
 
-    /// The sources.
+    /// The replicas from which the sync pulls, and on which it settles rows.
     pub fn sources(&self) -> &Sources {
         &self.sources
     }
 
-    /// The row that is being settled.
+    /// The key of the row that is being settled.
     pub fn settling(&self) -> Option<&K> {
         match &self.phase {
             Phase::Settling { key, .. } => Some(key),
@@ -219,7 +219,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
     }
 
-    /// Begins.
+    /// Starts the sync.
     pub fn start(&mut self) -> SyncStep<K, V> {
         if R::lacks(Flaw::SyncOfNothing) && self.sources.pulled().is_empty() {
             return self.done();
@@ -227,7 +227,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.pull()
     }
 
-    /// This node's view rose, or somebody said that it is behind: everything from the beginning.
+    /// Restarts the sync with new sources, because the node's view has advanced or a source has rejected it as stale.
     pub fn on_view(&mut self, sources: Sources) -> SyncStep<K, V> {
         self.sources = sources;
         self.floor = None;
@@ -236,41 +236,42 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             return self.start();
         }
         let kept = match core::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::Pulling(answers) => answers,
+            Phase::Pulling(pages) => pages,
             Phase::Copying(_) | Phase::Settling { .. } | Phase::Done => BTreeMap::new(),
             Phase::StoringGates { .. } | Phase::Opening => BTreeMap::new(),
         };
         let step = self.start();
         self.phase = Phase::Pulling(kept);
-        let judged = self.on_page();
-        if judged == SyncStep::Wait { step } else { judged }
+        let page_step = self.on_page();
+        if page_step == SyncStep::Wait { step } else { page_step }
     }
 
-    /// What `from` holds.
+    /// Handles a page from the source `from`.
     pub fn on_pulled(&mut self, round: u32, from: NodeId, pulled: Pulled<K, V>) -> SyncStep<K, V> {
-        let counts = round == self.round && self.sources.counts(from);
-        let Phase::Pulling(answers) = &mut self.phase else {
+        let is_counted = round == self.round && self.sources.is_counted(from);
+        let Phase::Pulling(pages) = &mut self.phase else {
             return SyncStep::Wait;
         };
-        if !counts {
+        if !is_counted {
             return SyncStep::Wait;
         }
-        answers.entry(from).or_insert(pulled);
+        pages.entry(from).or_insert(pulled);
         self.on_page()
     }
 
-    /// The own floor is what [`SyncStep::Raise`] asked for.
+    /// Continues after the node has raised its floor as [`SyncStep::Raise`] requested.
     pub fn on_raised(&mut self) -> SyncStep<K, V> {
         if !matches!(self.phase, Phase::Opening) {
-            return self.judge();
+            return self.evaluate_page();
         }
         (self.gates, self.from) = (None, None);
         self.pull()
     }
 
-    /// The rows of [`SyncStep::Copy`] were taken, but for those that an own promise above this stamp kept out.
+    /// Continues after [`SyncStep::Copy`]. `blocked` lists the rows that the node rejected because of a higher promise,
+    /// each with the promised stamp. These rows are settled instead.
     pub fn on_copied(&mut self, blocked: Vec<(K, Stamp)>) -> SyncStep<K, V> {
-        // A node that is not open has made no promise, so nothing keeps a gate out.
+        // A node that is not open has made no promises, so it cannot have rejected a gate.
         if let Phase::StoringGates { next, floor } = &self.phase {
             return self.after_gates(next.clone(), *floor);
         }
@@ -281,7 +282,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.next_row()
     }
 
-    /// Goes on after [`SyncStep::Again`], with a fresh stamp.
+    /// Continues after [`SyncStep::Again`] with a fresh stamp.
     pub fn again(&mut self, stamp: Stamp) -> SyncStep<K, V> {
         let Phase::Settling { settle, .. } = &mut self.phase else {
             return SyncStep::Wait;
@@ -290,20 +291,20 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.on_settle(step)
     }
 
-    /// A reply to a request of [`SyncStep::Ask`].
+    /// Handles a reply to a request of [`SyncStep::Ask`].
     pub fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> SyncStep<K, V> {
-        let counts = self.sources.counts(from);
+        let is_counted = self.sources.is_counted(from);
         let Phase::Settling { settle, .. } = &mut self.phase else {
             return SyncStep::Wait;
         };
-        if !counts {
+        if !is_counted {
             return SyncStep::Wait;
         }
         let step = settle.on_reply(round, from, reply);
         self.on_settle(step)
     }
 
-    /// Nodes had ample time to answer.
+    /// Handles the expiry of the straggler timeout.
     pub fn on_patience(&mut self) -> SyncStep<K, V> {
         let Phase::Settling { settle, .. } = &mut self.phase else {
             return SyncStep::Wait;
@@ -312,11 +313,11 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.on_settle(step)
     }
 
-    /// What became of the bucket of the row of [`SyncStep::Gated`].
+    /// Continues after [`SyncStep::Gated`] with the state of the row's bucket.
     pub fn on_gated(&mut self, row: GatedRow) -> SyncStep<K, V> {
         match row {
             GatedRow::BucketThere if R::lacks(Flaw::GatedRowNotPulledAgain) => SyncStep::Again { above: Stamp::ZERO },
-            // The own gate may be an old one, and its newer state not pulled yet.
+            // The node's own gate may be stale, and the newer one not pulled yet.
             GatedRow::BucketThere => {
                 self.from = self.first_key();
                 self.pull()
@@ -338,14 +339,15 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
     }
 
-    /// Takes the floors once there are enough answers, then judges the page.
+    /// Once a quorum has replied, stores the gates or adopts the highest floor if necessary, and then evaluates the
+    /// page.
     fn on_page(&mut self) -> SyncStep<K, V> {
-        let Phase::Pulling(answers) = &self.phase else {
+        let Phase::Pulling(pages) = &self.phase else {
             return SyncStep::Wait;
         };
         let missing = if R::lacks(Flaw::SyncFromOne) { usize::MAX } else { 0 };
         let vote = |node| {
-            if answers.contains_key(&node) {
+            if pages.contains_key(&node) {
                 Vote::Yes
             } else {
                 Vote::Open
@@ -354,14 +356,14 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         if self.sources.pulled.verdict_short_of(missing, vote) != Verdict::Reached {
             return SyncStep::Wait;
         }
-        let floors = answers.values().map(|pulled| pulled.floor);
+        let floors = pages.values().map(|pulled| pulled.floor);
         let floor = floors.filter(|_| !R::lacks(Flaw::FloorNotSynced)).max();
         let floor = floor.unwrap_or(Stamp::ZERO);
         if let Some((_, end)) = &self.gates {
-            let next = common_bound(answers).filter(|bound| bound < end);
-            let keys = keys(answers, Some(next.as_ref().unwrap_or(end))).into_iter();
+            let next = common_bound(pages).filter(|bound| bound < end);
+            let keys = keys(pages, Some(next.as_ref().unwrap_or(end))).into_iter();
             let gates: Vec<_> = keys
-                .filter_map(|key| newest_gate(answers, &key).map(|gate| (key, gate)))
+                .filter_map(|key| newest_gate(pages, &key).map(|gate| (key, gate)))
                 .collect();
             if gates.is_empty() {
                 return self.after_gates(next, floor);
@@ -373,7 +375,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             self.floor = Some(floor);
             return SyncStep::Raise(floor);
         }
-        self.judge()
+        self.evaluate_page()
     }
 
     /// Pulls the next page of gates and fences, or opens the node if there is none.
@@ -386,14 +388,14 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         SyncStep::Raise(floor)
     }
 
-    fn judge(&mut self) -> SyncStep<K, V> {
-        let Phase::Pulling(answers) = &self.phase else {
+    fn evaluate_page(&mut self) -> SyncStep<K, V> {
+        let Phase::Pulling(pages) = &self.phase else {
             return SyncStep::Wait;
         };
-        let bound = common_bound(answers);
+        let bound = common_bound(pages);
         let (mut copies, mut unsettled) = (Vec::new(), Vec::new());
-        for key in keys(answers, bound.as_ref()) {
-            match row_state::<K, V, R>(&self.sources.pulled, answers, &key) {
+        for key in keys(pages, bound.as_ref()) {
+            match row_state::<K, V, R>(&self.sources.pulled, pages, &key) {
                 RowState::Settled(Some(value)) => copies.push((key, value)),
                 RowState::Settled(None) => {}
                 RowState::Unsettled(_) if R::lacks(Flaw::SyncNeverSettles) => return self.pull(),
@@ -455,8 +457,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     }
 }
 
-/// May a node serve the partition that it entered at the layout `entered`? `synced` is the newest layout that it is synced
-/// for, and `raised` the layout of entering for which its floor was raised by a sync.
+/// Whether a node can serve a partition that it entered at the layout `entered`. `synced` is the newest layout for
+/// which it is synced, and `raised` is the entry layout of the latest tenure in which a sync has raised its floor.
 pub fn is_open<R: Rules>(entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool {
     synced.max(raised) >= entered || R::lacks(Flaw::ServesBeforeFloor)
 }

@@ -10,16 +10,17 @@ use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{Accepted, Cell, Value};
 use crate::stamp::Stamp;
 
-/// The rows of a range as one source holds them, promises included, each as it was at some moment after the source had
-/// adopted the view of the pull. They need not be of one snapshot, as pages are not of one either: each row is judged by
-/// itself.
+/// One source's page of rows, including promises.
+///
+/// Each row was read at some moment after the source had adopted the pull's view. Neither a page nor a sequence of
+/// pages needs to be a snapshot, because each row is evaluated independently.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pulled<K, V> {
-    /// In key order.
+    /// The rows, in key order.
     pub rows: Vec<(K, Cell<V>)>,
-    /// The rows below this key are all there; nothing: the range was scanned to its end.
+    /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
-    /// No tombstone above it was forgotten.
+    /// The source's purge watermark. It has purged no tombstone above this stamp.
     pub floor: Stamp,
 }
 
@@ -29,11 +30,11 @@ pub(super) type Pages<K, V> = BTreeMap<NodeId, Pulled<K, V>>;
 /// The state of one row according to the pages.
 pub(super) enum RowState<V> {
     Settled(Option<Accepted<V>>),
-    /// It must be settled above this stamp.
+    /// The row must be settled under a ballot above this stamp.
     Unsettled(Stamp),
 }
 
-/// The rows of a pull as they are sent: those that hold or promise something, at most `limit` of them.
+/// Builds the reply to a pull from at most `limit` rows, skipping those that have neither a value nor a promise.
 pub fn pulled_rows<K: Clone, V: Value>(
     cells: impl IntoIterator<Item = (K, Cell<V>)>,
     floor: Stamp,
@@ -65,16 +66,16 @@ pub(super) fn keys<K: Ord + Clone, V>(pages: &Pages<K, V>, bound: Option<&K>) ->
 /// The newest value of a row, if it is a gate or a fence.
 pub(super) fn newest_gate<K: Ord, V: Value>(pages: &Pages<K, V>, key: &K) -> Option<Accepted<V>> {
     let values = pages.values().filter_map(|page| cell(page, key).accepted);
-    values.max_by_key(|held| held.ballot).filter(keeps_stamp)
+    values.max_by_key(|accepted| accepted.ballot).filter(keeps_stamp)
 }
 
-/// Evaluates a row on the pages of majorities of these sets.
+/// Evaluates a row on the pages, which must come from a majority of each set.
 pub(super) fn row_state<K: Ord, V: Value, R: Rules>(sets: &ReplicaSets, pages: &Pages<K, V>, key: &K) -> RowState<V> {
     let cells: BTreeMap<NodeId, Cell<V>> = pages.iter().map(|(node, page)| (*node, cell(page, key))).collect();
     let newest = cells
         .values()
         .filter_map(|cell| cell.accepted.clone())
-        .max_by_key(|held| held.ballot);
+        .max_by_key(|accepted| accepted.ballot);
     let in_set = |set: &[NodeId]| {
         cells
             .iter()
@@ -93,8 +94,8 @@ pub(super) fn row_state<K: Ord, V: Value, R: Rules>(sets: &ReplicaSets, pages: &
     RowState::Unsettled(above.unwrap_or(Stamp::ZERO))
 }
 
-fn keeps_stamp<V: Value>(held: &Accepted<V>) -> bool {
-    held.content.live().is_some_and(Value::keeps_stamp)
+fn keeps_stamp<V: Value>(accepted: &Accepted<V>) -> bool {
+    accepted.content.live().is_some_and(Value::keeps_stamp)
 }
 
 fn cell<K: Ord, V: Value>(page: &Pulled<K, V>, key: &K) -> Cell<V> {
@@ -104,8 +105,8 @@ fn cell<K: Ord, V: Value>(page: &Pulled<K, V>, key: &K) -> Cell<V> {
 
 /// Whether all cells hold the same value, with no promise above it.
 fn agree<V: Value, R: Rules>(cells: &Vec<&Cell<V>>) -> bool {
-    let name = |cell: &Cell<V>| cell.accepted.as_ref().map(|held| (held.ballot, held.op));
+    let value_id = |cell: &Cell<V>| cell.accepted.as_ref().map(|accepted| (accepted.ballot, accepted.op));
     let outbid = |cell: &&Cell<V>| cell.is_outbid() && !R::lacks(Flaw::SyncIgnoresPromises);
-    let alike = cells.windows(2).all(|pair| name(pair[0]) == name(pair[1]));
+    let alike = cells.windows(2).all(|pair| value_id(pair[0]) == value_id(pair[1]));
     alike && !cells.iter().any(outbid)
 }

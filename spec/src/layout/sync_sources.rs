@@ -10,16 +10,20 @@ use super::view::{Knowledge, View};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSet, ReplicaSets};
 
-/// In what state a node is that syncs.
+/// Whether a syncing node has kept its own state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Health {
-    /// It has what it ever answered for, and counts as a source where it was an owner before.
+    /// The node has everything that it ever acknowledged. It counts as a source for the layouts in which it is an
+    /// owner.
     Whole,
-    /// It may have lost some of it, and answers nobody. No node syncs like this, for it is not enough.
+    /// The node may have lost acknowledged state, so its replies do not count. Real nodes never sync in this state,
+    /// because the model shows that it is unsafe.
     Damaged,
 }
 
-/// Whom a sync pulls from, and whom it settles rows at. Traces have it too; what is read from one proves nothing to a node.
+/// The replicas from which a sync pulls, and those on which it settles rows.
+///
+/// Traces record this value. A node must never sync on the basis of one that was read from a trace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sources {
     pub(super) me: NodeId,
@@ -31,7 +35,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// For `me`, a replica of the partition in the newest layout.
+    /// Determines the sources for `me`, which is a replica of the partition in the newest layout.
     pub fn of<R: Rules>(knowledge: &Knowledge, me: NodeId, partition: Partition, health: Health) -> Self {
         let view = knowledge.view(partition);
         let mut sets = knowledge.sets::<R>(partition, view);
@@ -49,7 +53,7 @@ impl Sources {
         }
         let mut settled = knowledge.sets::<R>(partition, view);
         if health == Health::Whole {
-            // Its own acceptance is part of every quorum.
+            // Every quorum must include the syncing node, so that it stores the settled value.
             settled.push(ReplicaSet::all(alloc::vec![me]));
         }
         Sources {
@@ -62,17 +66,17 @@ impl Sources {
         }
     }
 
-    /// What is synced.
+    /// The partition that is being synced.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// The view that pulls and settles carry.
+    /// The view that all requests of the sync carry.
     pub fn view(&self) -> View {
         self.view
     }
 
-    /// What the node says when its sync is done.
+    /// The announcement that the node sends when the sync has finished.
     pub fn announcement(&self) -> Announcement {
         Announcement {
             node: self.me,
@@ -81,12 +85,12 @@ impl Sources {
         }
     }
 
-    /// Majorities of these are pulled from.
+    /// The replica sets to pull from. A page needs a majority of each.
     pub fn pulled_sets(&self) -> &ReplicaSets {
         &self.pulled
     }
 
-    /// Who is pulled from.
+    /// The nodes to which pulls are sent.
     pub fn pulled(&self) -> Vec<NodeId> {
         self.without_damaged(self.pulled.members())
     }
@@ -96,17 +100,17 @@ impl Sources {
         self.pulled() == [self.me]
     }
 
-    /// Who is asked to settle a row.
+    /// The nodes to which requests to settle a row are sent.
     pub fn settled(&self) -> Vec<NodeId> {
         self.without_damaged(self.settled.members())
     }
 
     fn without_damaged(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-        nodes.retain(|node| self.counts(*node));
+        nodes.retain(|node| self.is_counted(*node));
         nodes
     }
 
-    pub(super) fn counts(&self, node: NodeId) -> bool {
+    pub(super) fn is_counted(&self, node: NodeId) -> bool {
         node != self.me || self.health == Health::Whole
     }
 }

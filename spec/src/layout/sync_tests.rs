@@ -1,11 +1,11 @@
-//! Scenarios of one new owner, played by hand: nodes 1, 2, 3, then 2, 3, 4; node 4 syncs.
+//! Scripted syncs of node 4, in a transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{
     Announcement, Certificate, Health, Knowledge, Layout, LayoutVersion, Partition, Pulled, Sources, Sync, SyncStep,
-    is_set_apart, name_of,
+    is_set_apart, row_digest,
 };
 use crate::digest::comparison::Summary;
 use crate::digest::leaves::{Leaf, LeafSet, Tree};
@@ -61,19 +61,19 @@ fn started(knowledge: &Knowledge, health: Health) -> Sync<u8, Text, Sound> {
 }
 
 #[test]
-fn what_a_majority_agrees_on_is_copied_page_by_page() {
+fn settled_rows_are_copied_page_by_page() {
     let mut sync = started(&moved(), Health::Whole);
     assert_eq!(sync.sources().pulled(), [1, 2, 3].map(NodeId).to_vec());
-    let held = value(5, "a");
-    let page = |bound| pulled(vec![(7, cell(5, Some(held.clone())))], bound);
+    let accepted_value = value(5, "a");
+    let page = |bound| pulled(vec![(7, cell(5, Some(accepted_value.clone())))], bound);
     assert_eq!(sync.on_pulled(1, NodeId(1), page(Some(9))), SyncStep::Wait);
     assert_eq!(
         sync.on_pulled(1, ME, page(None)),
         SyncStep::Wait,
-        "it is no owner of layout 1"
+        "node 4 is not an owner in layout 1"
     );
     assert_eq!(sync.on_pulled(1, NodeId(3), page(None)), SyncStep::Raise(stamp(3)));
-    assert_eq!(sync.on_raised(), SyncStep::Copy(vec![(7, held)]));
+    assert_eq!(sync.on_raised(), SyncStep::Copy(vec![(7, accepted_value)]));
     let next = SyncStep::Pull {
         round: 2,
         from: Some(9),
@@ -81,7 +81,7 @@ fn what_a_majority_agrees_on_is_copied_page_by_page() {
     assert_eq!(sync.on_copied(Vec::new()), next);
     sync.on_pulled(2, NodeId(2), pulled(Vec::new(), None));
     let SyncStep::Done(synced) = sync.on_pulled(2, NodeId(3), pulled(Vec::new(), None)) else {
-        panic!("nothing is left")
+        panic!("the sync should have finished")
     };
     let announced = Announcement {
         node: ME,
@@ -92,19 +92,27 @@ fn what_a_majority_agrees_on_is_copied_page_by_page() {
 }
 
 #[test]
-fn a_row_with_a_promise_above_it_is_settled_and_the_own_acceptance_counts() {
+fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
     let mut sync = started(&moved(), Health::Whole);
-    let held = value(5, "a");
-    sync.on_pulled(1, NodeId(1), pulled(vec![(7, cell(5, Some(held.clone())))], None));
-    sync.on_pulled(1, NodeId(2), pulled(vec![(7, cell(8, Some(held.clone())))], None));
+    let accepted_value = value(5, "a");
+    sync.on_pulled(
+        1,
+        NodeId(1),
+        pulled(vec![(7, cell(5, Some(accepted_value.clone())))], None),
+    );
+    sync.on_pulled(
+        1,
+        NodeId(2),
+        pulled(vec![(7, cell(8, Some(accepted_value.clone())))], None),
+    );
     let step = sync.on_raised();
     assert_eq!(step, SyncStep::Again { above: stamp(8) });
     let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else {
-        panic!("it prepares")
+        panic!("expected a prepare request")
     };
     for node in [1, 2, 3] {
         let promise = Reply::Promise {
-            accepted: Some(held.clone()),
+            accepted: Some(accepted_value.clone()),
             floor: Stamp::ZERO,
         };
         assert_eq!(sync.on_reply(prepare.round, NodeId(node), promise), SyncStep::Wait);
@@ -117,11 +125,11 @@ fn a_row_with_a_promise_above_it_is_settled_and_the_own_acceptance_counts() {
             floor: Stamp::ZERO,
         },
     ) else {
-        panic!("a majority of both and itself promised")
+        panic!("expected an accept request after a quorum of promises")
     };
     let settled = Accepted {
         base: Some(stamp(5)),
-        ..held.under(stamp(9))
+        ..accepted_value.under(stamp(9))
     };
     assert_eq!(accept.request, Request::Accept(settled));
     for node in [1, 2, 3] {
@@ -134,7 +142,7 @@ fn a_row_with_a_promise_above_it_is_settled_and_the_own_acceptance_counts() {
 }
 
 #[test]
-fn a_gate_is_copied_whatever_others_say() {
+fn gate_is_copied_even_if_sources_disagree() {
     let mut sync = started(&moved(), Health::Whole);
     let gate = value(5, "gate");
     sync.on_pulled(1, NodeId(1), pulled(vec![(7, cell(5, Some(gate.clone())))], None));
@@ -144,7 +152,7 @@ fn a_gate_is_copied_whatever_others_say() {
 }
 
 #[test]
-fn a_view_that_rises_voids_what_was_pulled() {
+fn newer_view_discards_the_pulled_pages() {
     let mut knowledge = moved();
     let mut sync = started(&knowledge, Health::Whole);
     sync.on_pulled(1, NodeId(2), pulled(Vec::new(), None));
@@ -157,21 +165,21 @@ fn a_view_that_rises_voids_what_was_pulled() {
 }
 
 #[test]
-fn a_damaged_node_counts_nowhere() {
+fn damaged_node_is_excluded_from_all_quorums() {
     let sync = started(&moved(), Health::Damaged);
     assert_eq!(sync.sources().pulled(), [1, 2, 3].map(NodeId).to_vec());
     assert_eq!(sync.sources().settled(), [1, 2, 3].map(NodeId).to_vec());
 }
 
-/// A row under its key.
-type Held = (u8, Cell<Text>);
+/// A row with its key.
+type KeyedRow = (u8, Cell<Text>);
 
-/// What a node tells of these rows.
-fn summary(node: u64, rows: &[Held]) -> Summary {
+/// The summary that a node with these rows reports.
+fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
     let (mut tree, mut apart) = (Tree::default(), Tree::default());
     for (key, cell) in rows {
-        if let Some(held) = &cell.accepted {
-            tree.add(&[*key], &[&name_of(held)]);
+        if let Some(accepted_value) = &cell.accepted {
+            tree.add(&[*key], &[&row_digest(accepted_value)]);
         }
         if is_set_apart::<Text, Sound>(cell) {
             apart.add(&[*key], &[]);
@@ -185,16 +193,18 @@ fn summary(node: u64, rows: &[Held]) -> Summary {
 }
 
 #[test]
-fn what_a_majority_holds_as_the_node_does_need_not_be_pulled() {
+fn leaves_that_match_a_majority_are_not_pulled() {
     let sources = Sources::of::<Sound>(&moved(), ME, P, Health::Whole);
     let same = [(1, cell(5, Some(value(5, "a")))), (2, cell(7, Some(value(7, "b"))))];
     let own = summary(4, &same).tree;
-    let compare = |told: &[(u64, &[Held])]| {
-        let told = told.iter().map(|(node, rows)| (NodeId(*node), summary(*node, rows)));
-        sources.compare::<Sound>(&own, &told.collect())
+    let compare = |summaries: &[(u64, &[KeyedRow])]| {
+        let summaries = summaries
+            .iter()
+            .map(|(node, rows)| (NodeId(*node), summary(*node, rows)));
+        sources.compare::<Sound>(&own, &summaries.collect())
     };
-    assert_eq!(compare(&[(2, &same)]), None, "one is no majority");
-    // Other nodes that are asked may hold anything.
+    assert_eq!(compare(&[(2, &same)]), None, "one source is not a majority");
+    // The rows of a source outside the majority do not matter.
     for others in [&same[..], &[]] {
         let compared = compare(&[(1, others), (2, &same), (3, &same)]).unwrap();
         assert_eq!(compared.floor(), stamp(3));
@@ -210,10 +220,10 @@ fn what_a_majority_holds_as_the_node_does_need_not_be_pulled() {
         let compared = compare(&[(2, &same), (3, differing)]).unwrap();
         assert_eq!((compared.on_raised(), *compared.left()), (None, left(&[2])));
     }
-    // All hold the same, with the same promise above it, which somebody has to end.
+    // All replicas hold the same value with the same promise above it, so the row must still be settled.
     let own = summary(4, &promised).tree;
-    let told = [1, 2, 3].map(|node| (NodeId(node), summary(node, &promised)));
-    let compared = sources.compare::<Sound>(&own, &told.into()).unwrap();
+    let summaries = [1, 2, 3].map(|node| (NodeId(node), summary(node, &promised)));
+    let compared = sources.compare::<Sound>(&own, &summaries.into()).unwrap();
     assert_eq!((compared.on_raised(), *compared.left()), (None, left(&[2])));
 }
 
@@ -225,10 +235,10 @@ fn node_that_is_its_own_only_source_skips_references_but_no_rows() {
     knowledge.learn(two).unwrap();
     let sources = Sources::of::<Sound>(&knowledge, ME, P, Health::Whole);
     let own = summary(4, &[(2, cell(8, Some(value(7, "b"))))]);
-    let told = [(ME, own.clone())].into();
-    let rows = sources.compare::<Sound>(&own.tree, &told).unwrap();
+    let summaries = [(ME, own.clone())].into();
+    let rows = sources.compare::<Sound>(&own.tree, &summaries).unwrap();
     assert_eq!((rows.on_raised(), *rows.left()), (None, Leaf::all().collect()));
-    let references = sources.compare_references::<Sound>(&own.tree, &told).unwrap();
+    let references = sources.compare_references::<Sound>(&own.tree, &summaries).unwrap();
     assert!(references.on_raised().is_some());
 }
 
@@ -243,7 +253,7 @@ fn pull(round: u32, from: Option<u8>) -> SyncStep<u8, Text> {
     SyncStep::Pull { round, from }
 }
 
-fn gate(key: u8, time: u64) -> Held {
+fn gate(key: u8, time: u64) -> KeyedRow {
     (key, cell(time, Some(value(time, "gate"))))
 }
 

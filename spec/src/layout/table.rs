@@ -11,12 +11,12 @@ use super::assign::{Proof, Role, ZoneRedundancy};
 use super::force::Forced;
 use crate::quorum::NodeId;
 
-/// The number of a layout. Each number has one content, ever.
+/// The version number of a layout. Each version has exactly one content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayoutVersion(pub u64);
 
 impl LayoutVersion {
-    /// The number after this one.
+    /// The following version.
     pub const fn next(self) -> Self {
         LayoutVersion(self.0.saturating_add(1))
     }
@@ -25,66 +25,70 @@ impl LayoutVersion {
 /// BLAKE2b-256 of a layout's encoding.
 pub type LayoutHash = [u8; 32];
 
-/// The beginning of a layout's hash, enough to tell apart the few layouts that may have the same number.
+/// A prefix of a layout's hash. It suffices to distinguish the few layouts that can have the same version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LayoutMark(pub u64);
 
 impl LayoutMark {
-    /// Of a layout with this hash.
+    /// The mark of the layout with this hash.
     pub fn of(hash: &LayoutHash) -> Self {
         LayoutMark(leading_u64(hash))
     }
 }
 
-/// A share of all rows, or of all blocks, that lives on the same replicas.
+/// The unit of placement: a subset of all rows, or of all blocks, that is stored on the same replicas.
 ///
-/// The table of a layout has one line for a partition of rows and one of blocks: with P lines, partitions 0 to P-1 are of
-/// rows and P to 2P-1 of blocks. Each has a view of its own, for rows and blocks are synced at different times.
+/// Each entry of a layout's table describes one row partition and one block partition. With P entries, partitions 0 to
+/// P-1 hold rows, and P to 2P-1 hold blocks. Each has a separate view, because rows and blocks are synced at different
+/// times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Partition(pub u16);
 
-/// A node as a layout names it.
+/// A node's entry in a layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Its identity in protocols: derived from key and disk.
+    /// The node's ID, which is derived from `key` and `disk`.
     pub id: NodeId,
-    /// Its ed25519 public key.
+    /// The node's Ed25519 public key.
     pub key: [u8; 32],
-    /// Minted when its data folder was initialised: the same key with another disk is another node.
+    /// The ID that was generated when the node's data directory was initialised. The same key with a different disk ID
+    /// is a different node.
     pub disk: [u8; 16],
-    /// Nodes of one zone fail together.
+    /// The node's zone. Nodes in one zone can fail together.
     pub zone: String,
-    /// What it does.
+    /// The node's role and capacity.
     pub role: Role,
-    /// Words for people; nothing depends on them.
+    /// Labels for operators. They do not affect the placement or the protocols.
     pub tags: Vec<String>,
 }
 
-/// Which nodes hold which partition, and how often each row is held.
+/// An immutable, versioned assignment of partitions to nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Layout {
-    /// Its number.
+    /// The version.
     pub version: LayoutVersion,
-    /// The hash of the layout before; zeros for the first.
+    /// The hash of the preceding layout, or zeros for the first one.
     pub previous: LayoutHash,
-    /// Replicas per partition.
+    /// The number of replicas per partition.
     pub replication_factor: u8,
-    /// Zones per partition.
+    /// The minimum number of zones per partition.
     pub redundancy: ZoneRedundancy,
-    /// The nodes, in order of id.
+    /// The nodes, in order of ID.
     pub members: Vec<Member>,
-    /// For each pair of partitions its replicas, as places in `members`, in ascending order. A power of two of them.
+    /// The replicas of each pair of row and block partitions, as ascending indices into `members`. The number of
+    /// entries is a power of two.
     pub assignment: Vec<Vec<u16>>,
-    /// The nodes that might not get a partition of rows, nor its partition of blocks, when this was made.
+    /// For each row partition, the nodes that were not eligible for it or its block partition when the layout was
+    /// created.
     pub barred: BTreeMap<Partition, BTreeSet<NodeId>>,
-    /// Why no assignment is better.
+    /// The certificate that the assignment is optimal.
     pub proof: Proof,
-    /// It was forced, and this is what that may have cost.
+    /// For a forced layout, its parameters and the data that it may have lost.
     pub forced: Option<Forced>,
 }
 
 impl Member {
-    /// A storage node without tags.
+    /// Creates a storage node without tags.
     pub fn storage(key: [u8; 32], disk: [u8; 16], zone: impl Into<String>, capacity_bytes: u64) -> Self {
         Member {
             id: Member::derive_id(&key, &disk),
@@ -96,7 +100,7 @@ impl Member {
         }
     }
 
-    /// The identity that key and disk make.
+    /// Derives a node's ID from its public key and its disk ID.
     pub fn derive_id(key: &[u8; 32], disk: &[u8; 16]) -> NodeId {
         let mut hash = Blake2b::<U32>::new();
         hash.update(b"trellis node");
@@ -107,83 +111,86 @@ impl Member {
 }
 
 impl Layout {
-    /// Which partition of rows a placement key falls in.
+    /// The row partition of a placement key.
     pub fn partition_of(&self, placement: &[u8]) -> Partition {
         let mut hash = Blake2b::<U32>::new();
         hash.update(placement);
-        Partition(self.line_of(&hash.finalize().into()))
+        Partition(self.entry_of(&hash.finalize().into()))
     }
 
-    /// Which partition of blocks something falls in that is named by a uniform hash.
+    /// The block partition for a uniformly distributed hash.
     pub fn block_partition_of(&self, hash: &[u8; 32]) -> Partition {
-        Partition(self.lines() + self.line_of(hash))
+        Partition(self.entry_count() + self.entry_of(hash))
     }
 
-    /// All partitions of rows.
+    /// All row partitions.
     pub fn row_partitions(&self) -> impl Iterator<Item = Partition> + use<> {
-        (0..self.lines()).map(Partition)
+        (0..self.entry_count()).map(Partition)
     }
 
-    /// All partitions of blocks.
+    /// All block partitions.
     pub fn block_partitions(&self) -> impl Iterator<Item = Partition> + use<> {
-        let lines = self.lines();
-        (0..lines).map(move |line| Partition(lines + line))
+        let entry_count = self.entry_count();
+        (0..entry_count).map(move |entry| Partition(entry_count + entry))
     }
 
-    /// Is it a partition of blocks?
+    /// Whether this is a block partition.
     pub fn is_of_blocks(&self, partition: Partition) -> bool {
-        let lines = self.lines();
-        // Twice the greatest number of lines does not fit a `u16`.
-        partition.0.checked_sub(lines).is_some_and(|line| line < lines)
+        let entry_count = self.entry_count();
+        // Twice the maximum number of entries would overflow a `u16`.
+        partition
+            .0
+            .checked_sub(entry_count)
+            .is_some_and(|entry| entry < entry_count)
     }
 
-    /// All partitions.
+    /// All row and block partitions.
     pub fn partitions(&self) -> impl Iterator<Item = Partition> + use<> {
         self.row_partitions().chain(self.block_partitions())
     }
 
-    fn line_of(&self, hash: &[u8; 32]) -> u16 {
-        // A u16 holds it, for the divisor is one.
-        (leading_u64(hash) % u64::from(self.lines().max(1))) as u16
+    fn entry_of(&self, hash: &[u8; 32]) -> u16 {
+        // The remainder fits in a `u16`, because the divisor does.
+        (leading_u64(hash) % u64::from(self.entry_count().max(1))) as u16
     }
 
-    /// At most 32,768: twice as many partitions have a number.
-    pub(crate) fn lines(&self) -> u16 {
-        const LINES_MAX: u16 = 1 << 15;
-        u16::try_from(self.assignment.len()).map_or(LINES_MAX, |lines| lines.min(LINES_MAX))
+    /// The number of entries in the table. It is capped at 32,768, so that both partitions of each have a `u16` number.
+    pub(crate) fn entry_count(&self) -> u16 {
+        const ENTRIES_MAX: u16 = 1 << 15;
+        u16::try_from(self.assignment.len()).map_or(ENTRIES_MAX, |entry_count| entry_count.min(ENTRIES_MAX))
     }
 
-    fn places(&self, partition: Partition) -> &[u16] {
-        let line = usize::from(partition.0) % self.assignment.len().max(1);
-        self.assignment.get(line).map_or(&[], Vec::as_slice)
+    fn member_indices(&self, partition: Partition) -> &[u16] {
+        let entry = usize::from(partition.0) % self.assignment.len().max(1);
+        self.assignment.get(entry).map_or(&[], Vec::as_slice)
     }
 
-    /// The replicas of a partition, in order of id.
+    /// The replicas of a partition, in order of ID.
     pub fn replicas(&self, partition: Partition) -> Vec<NodeId> {
-        let members = self.places(partition).iter();
-        let members = members.filter_map(|place| self.members.get(usize::from(*place)));
+        let members = self.member_indices(partition).iter();
+        let members = members.filter_map(|index| self.members.get(usize::from(*index)));
         members.map(|member| member.id).collect()
     }
 
-    /// Does the node hold the partition?
+    /// Whether the node is a replica of the partition.
     pub fn holds(&self, node: NodeId, partition: Partition) -> bool {
-        let mut members = self.places(partition).iter();
-        members.any(|place| {
+        let mut members = self.member_indices(partition).iter();
+        members.any(|index| {
             self.members
-                .get(usize::from(*place))
+                .get(usize::from(*index))
                 .is_some_and(|member| member.id == node)
         })
     }
 
-    /// The member with this id.
+    /// The member with this ID.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == node)
     }
 
-    /// What links compare before they let anything pass: the hash over every field, each list and text with its length
-    /// in front.
+    /// The hash of all fields, in which every list and string is prefixed with its length. Peers compare hashes to
+    /// detect conflicting layouts.
     pub fn hash(&self) -> LayoutHash {
-        let mut hash = Fields::new(b"trellis layout 3");
+        let mut hash = FieldHasher::new(b"trellis layout 3");
         hash.number(self.version.0);
         hash.bytes(&self.previous);
         hash.number(u64::from(self.replication_factor));
@@ -191,27 +198,27 @@ impl Layout {
             ZoneRedundancy::Maximum => 0,
             ZoneRedundancy::AtLeast(zones) => 1 + u64::from(zones),
         });
-        hash.list(&self.members, Fields::member);
-        hash.list(&self.assignment, |hash, places| {
-            hash.list(places, |hash, place| hash.number(u64::from(*place)));
+        hash.list(&self.members, FieldHasher::member);
+        hash.list(&self.assignment, |hash, member_indices| {
+            hash.list(member_indices, |hash, index| hash.number(u64::from(*index)));
         });
         hash.list(&self.barred, |hash, (partition, nodes)| {
             hash.number(u64::from(partition.0));
-            hash.list(nodes, Fields::node);
+            hash.list(nodes, FieldHasher::node);
         });
         hash.proof(&self.proof);
-        hash.list(&self.forced, Fields::forced);
+        hash.list(&self.forced, FieldHasher::forced);
         hash.0.finalize().into()
     }
 }
 
-/// A hash over one field after the other.
-struct Fields(Blake2b<U32>);
+/// Hashes a sequence of fields.
+struct FieldHasher(Blake2b<U32>);
 
-impl Fields {
-    fn new(what: &[u8]) -> Self {
-        let mut fields = Fields(Blake2b::new());
-        fields.bytes(what);
+impl FieldHasher {
+    fn new(domain: &[u8]) -> Self {
+        let mut fields = FieldHasher(Blake2b::new());
+        fields.bytes(domain);
         fields
     }
 
@@ -256,7 +263,7 @@ impl Fields {
     fn proof(&mut self, proof: &Proof) {
         self.list(&proof.left, |hash, partition| hash.number(u64::from(partition.0)));
         self.number(proof.partition_bytes);
-        self.list(&proof.bottleneck, Fields::node);
+        self.list(&proof.bottleneck, FieldHasher::node);
         self.list(&proof.prices, |hash, (node, price)| {
             hash.node(node);
             hash.number(u64::from(*price));
@@ -265,7 +272,7 @@ impl Fields {
 
     fn forced(&mut self, forced: &Forced) {
         self.number(forced.epoch.0);
-        self.list(&forced.lost, Fields::node);
+        self.list(&forced.lost, FieldHasher::node);
         for partitions in [&forced.doubtful, &forced.gone] {
             self.list(partitions, |hash, partition| hash.number(u64::from(partition.0)));
         }
@@ -274,7 +281,7 @@ impl Fields {
 
 #[cfg(test)]
 impl Member {
-    /// A storage node of a TiB, for tests.
+    /// A storage node with a capacity of 1 TiB.
     pub(crate) fn test(id: u64, zone: &str) -> Self {
         Member {
             id: NodeId(id),
@@ -285,7 +292,7 @@ impl Member {
 
 #[cfg(test)]
 impl Layout {
-    /// A first layout of so many nodes, numbered from 1; each partition is held by the members at these places. For tests.
+    /// A first layout with nodes numbered from 1 to `nodes`. `replicas` are the member indices of every partition.
     pub(crate) fn test(nodes: u64, partitions: u32, replicas: &[u16]) -> Self {
         let members = (1..=nodes).map(|id| Member::test(id, "z")).collect();
         let any = super::initial(members, 3, partitions).expect("enough nodes for three replicas");
@@ -295,7 +302,7 @@ impl Layout {
         }
     }
 
-    /// The one after it, with other replicas.
+    /// The successor of this layout, in which every partition has these member indices.
     pub(crate) fn then(&self, replicas: &[u16]) -> Self {
         Layout {
             version: self.version.next(),

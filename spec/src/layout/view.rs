@@ -16,39 +16,40 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::footing::{Footing, Part};
+use super::fencing::{FencingState, Tenure};
 use super::force::{Decree, Epoch};
 use super::retire::Certificate;
 use super::table::{Layout, LayoutVersion, Partition};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{Left, NodeId, ReplicaSet, ReplicaSets};
+use crate::quorum::{NodeId, ReplicaSet, ReplicaSets, SurvivorLevel};
 
-/// The active layouts as somebody knows them for one partition.
+/// The range of layouts that a node considers active for one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct View {
     /// The oldest layout that is still needed for quorums.
     pub lo: LayoutVersion,
-    /// The newest layout known.
+    /// The newest known layout.
     pub hi: LayoutVersion,
 }
 
-/// Why a request was not even looked at. Nothing was changed.
+/// The reason why a replica rejected a request without executing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Refusal {
-    /// This replica has seen newer layouts: here is its view.
+    /// The request's view is stale. This is the replica's view.
     Stale(View),
-    /// This replica does not know the content of the layout that the request names. It has to be told, and asked again.
+    /// The replica does not know this layout of the request's view. The sender must send the layout, and then retry.
     NeedLayout(LayoutVersion),
-    /// This replica has no part in the partition.
+    /// The node is not a replica of the partition in any layout of this view.
     NotOwner(View),
-    /// This replica has just entered the partition, and does not know yet what others have forgotten there
-    /// ([`is_open`](super::is_open)). It has to be asked again.
+    /// The replica has just entered the partition, and does not have its gates, fences and purge watermark yet
+    /// ([`is_open`](super::is_open)). The sender must retry.
     Entering,
 }
 
-/// Proof that a request's view was compared with the node's. There is no other way to get one than [`Knowledge::admit`], or
-/// the [`Footing`] that the knowledge tells. A reader that takes a footing from a trace gets one as well, which proves
-/// what the trace says: nothing that serves may take one from there.
+/// Proof that a request has passed epoch fencing. Only [`Knowledge::admit`] and [`FencingState::admit`] create one.
+///
+/// Trace replay also obtains this proof, from a recorded [`FencingState`]. Such a proof is only as reliable as the
+/// trace, and must never be used to serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Admitted {
     partition: Partition,
@@ -60,34 +61,35 @@ pub struct Admitted {
 /// A node's durable knowledge of layouts. It only grows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Knowledge {
-    /// Shared: a change of something else copies none of them.
+    /// The layouts are shared, so that cloning the knowledge for an update does not copy them.
     layouts: BTreeMap<LayoutVersion, Arc<Layout>>,
-    /// The oldest active layout of a partition, where it is not the first.
+    /// The oldest active layout of each partition, unless it is the first layout.
     lo: BTreeMap<Partition, LayoutVersion>,
-    /// Everybody whom a forced layout says to be lost.
+    /// All nodes that a forced layout has declared lost.
     lost: BTreeSet<NodeId>,
 }
 
-/// The result of hearing of a layout.
+/// The result of learning a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Learned {
-    /// It is new. The knowledge must be durable before it is used.
+    /// The layout is new. The knowledge must be made durable before it is used.
     New,
-    /// It was known.
+    /// The layout was already known.
     Known,
 }
 
-/// Why a layout was not taken. Nothing was changed.
+/// The reason why a layout was not learned. The knowledge is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LearnError {
-    /// This one is missing in between.
+    /// The layout with this version must be learned first.
     Gap(LayoutVersion),
-    /// Another content is known under this number, or under the one before: somebody's layouts were not elected.
+    /// The layout or its predecessor differs from the known layout with this version, so one of the two was not
+    /// elected.
     Conflict(LayoutVersion),
 }
 
 impl View {
-    /// The newer half of each.
+    /// The component-wise maximum of two views.
     pub fn join(self, other: View) -> View {
         View {
             lo: self.lo.max(other.lo),
@@ -95,14 +97,14 @@ impl View {
         }
     }
 
-    /// Is this view older in one half or the other?
+    /// Whether this view is older than `other` in either component.
     pub fn is_behind(self, other: View) -> bool {
         self.join(other) != self
     }
 }
 
 impl Admitted {
-    /// Only epoch fencing makes one.
+    /// Creates the proof. Only epoch fencing may call this.
     pub(super) fn new(partition: Partition, view: View, entered: LayoutVersion, raised: bool) -> Self {
         Admitted {
             partition,
@@ -112,29 +114,29 @@ impl Admitted {
         }
     }
 
-    /// The partition that may be touched.
+    /// The partition that the request can access.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// The view under which it is touched.
+    /// The view under which the request is served.
     pub fn view(&self) -> View {
         self.view
     }
 
-    /// The layout at which this node entered the partition: the rows that may be touched are those stored under it.
+    /// The layout at which this node entered the partition. The request can access only the rows stored under it.
     pub fn entered(&self) -> LayoutVersion {
         self.entered
     }
 
-    /// Must the view be made durable ([`Knowledge::hear`]) before anything is answered?
+    /// Whether the node must durably [adopt](Knowledge::adopt_view) the view before it replies.
     pub fn raises_view(&self) -> bool {
         self.raised
     }
 }
 
 impl Knowledge {
-    /// Knows one layout.
+    /// Creates the knowledge of a single layout.
     pub fn of(layout: Layout) -> Self {
         Knowledge {
             lost: lost_in(&layout).collect(),
@@ -143,13 +145,13 @@ impl Knowledge {
         }
     }
 
-    /// The epoch of the newest forced layout.
+    /// The epoch of the newest forced layout, or zero if there is none.
     pub fn epoch(&self) -> Epoch {
         let mut forced = self.newest_first().filter_map(|layout| layout.forced.as_ref());
         forced.next().map(|forced| forced.epoch).unwrap_or_default()
     }
 
-    /// The newest forced layout, if any is known.
+    /// The decree of the newest forced layout, or the default decree if there is none.
     pub fn decree(&self) -> Decree {
         let mut decrees = self.newest_first().filter_map(|layout| {
             let epoch = layout.forced.as_ref()?.epoch;
@@ -161,7 +163,7 @@ impl Knowledge {
         decrees.next().unwrap_or_default()
     }
 
-    /// Everybody whom a forced layout says to be lost. They count for nothing any more.
+    /// All nodes that a forced layout has declared lost. They count towards no quorum.
     pub fn lost(&self) -> &BTreeSet<NodeId> {
         &self.lost
     }
@@ -171,12 +173,12 @@ impl Knowledge {
         self.layouts.values().next_back().map(Arc::as_ref)
     }
 
-    /// All layouts, the newest first.
+    /// All layouts, newest first.
     pub fn newest_first(&self) -> impl Iterator<Item = &Layout> {
         self.layouts.values().rev().map(Arc::as_ref)
     }
 
-    /// The layout of this number.
+    /// The layout with this version.
     pub fn layout(&self, version: LayoutVersion) -> Option<&Layout> {
         self.layouts.get(&version).map(Arc::as_ref)
     }
@@ -191,7 +193,7 @@ impl Knowledge {
         }
     }
 
-    /// The replicas of a partition in every layout of a view: what a phase needs quorums of.
+    /// The replicas of a partition in every layout of a view. A phase needs a quorum of each set.
     pub fn replica_sets<R: Rules>(&self, partition: Partition, view: View) -> ReplicaSets {
         let mut sets = self.sets::<R>(partition, view);
         if R::lacks(Flaw::QuorumOfNewest) {
@@ -205,31 +207,31 @@ impl Knowledge {
         }
     }
 
-    /// The same in a list. Layouts of which nobody is left are passed over.
+    /// The surviving replicas in every layout of a view, oldest first. Layouts without survivors are skipped.
     pub(super) fn sets<R: Rules>(&self, partition: Partition, view: View) -> Vec<ReplicaSet> {
         let active = self.active(view);
         active.filter_map(|layout| self.set::<R>(layout, partition)).collect()
     }
 
-    /// Those of one layout; nothing if nobody is left of them.
+    /// The surviving replicas in one layout, or `None` if there are none.
     pub(super) fn set<R: Rules>(&self, layout: &Layout, partition: Partition) -> Option<ReplicaSet> {
         let replicas = layout.replicas(partition);
         if self.lost.is_empty() {
             return Some(ReplicaSet::all(replicas));
         }
-        ReplicaSet::left_of::<R>(replicas, |node| self.lost.contains(&node))
+        ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))
     }
 
-    /// The replicas of a partition in every layout of a view, lost or not.
+    /// The replicas of a partition in every layout of a view, including lost nodes.
     pub(super) fn replicas(&self, partition: Partition, view: View) -> Vec<Vec<NodeId>> {
         self.active(view).map(|layout| layout.replicas(partition)).collect()
     }
 
-    /// How many replicas of a partition are left in each active layout when these are lost as well.
-    pub(super) fn left(&self, partition: Partition, lost: &BTreeSet<NodeId>) -> Vec<Left> {
-        let is_left = |node: &&NodeId| !lost.contains(node) && !self.lost.contains(node);
+    /// For each active layout, whether a majority, a minority or none of the replicas survive if `lost` are also lost.
+    pub(super) fn survivors(&self, partition: Partition, lost: &BTreeSet<NodeId>) -> Vec<SurvivorLevel> {
+        let survives = |node: &&NodeId| !lost.contains(node) && !self.lost.contains(node);
         let sets = self.replicas(partition, self.view(partition)).into_iter();
-        sets.map(|set| Left::of(set.iter().filter(is_left).count(), set.len()))
+        sets.map(|set| SurvivorLevel::of(set.iter().filter(survives).count(), set.len()))
             .collect()
     }
 
@@ -238,7 +240,7 @@ impl Knowledge {
         active.map(|(_, layout)| layout.as_ref())
     }
 
-    /// Takes a layout that follows the newest one known.
+    /// Adds a layout, which must be already known or the successor of the newest known layout.
     pub fn learn(&mut self, layout: Layout) -> Result<Learned, LearnError> {
         if let Some(known) = self.layouts.get(&layout.version) {
             return if **known == layout {
@@ -261,20 +263,27 @@ impl Knowledge {
         Ok(Learned::New)
     }
 
-    /// Raises the oldest active layout of a partition on a certificate. Needs no quorum and no order.
+    /// Raises the oldest active layout of a partition as a certificate allows. This needs neither a quorum nor
+    /// ordering.
     pub fn retire(&mut self, certificate: &Certificate) {
         self.raise(certificate.partition(), certificate.lo());
     }
 
-    /// Raises the oldest active layout of a partition to that of a view which another node refused a request with, or
-    /// sent one under that was admitted. Its content must be known.
-    pub fn hear(&mut self, partition: Partition, view: View) {
+    /// Raises the oldest active layout of a partition to that of `view`, which comes from an admitted request or from
+    /// another node's rejection. Does nothing if that layout is not known.
+    pub fn adopt_view(&mut self, partition: Partition, view: View) {
         if self.layouts.contains_key(&view.lo) {
             self.raise(partition, view.lo);
         }
     }
 
-    /// The layouts from this number on.
+    /// The released name of [`adopt_view`](Self::adopt_view).
+    #[doc(hidden)]
+    pub fn hear(&mut self, partition: Partition, view: View) {
+        self.adopt_view(partition, view);
+    }
+
+    /// The layouts with this or a later version, oldest first.
     pub fn since(&self, version: LayoutVersion) -> impl Iterator<Item = &Layout> {
         self.layouts.range(version..).map(|(_, layout)| layout.as_ref())
     }
@@ -285,33 +294,40 @@ impl Knowledge {
         }
     }
 
-    /// The layout at which `me` entered the partition: the first of the newest run of layouts that name it.
+    /// The layout at which `me` most recently entered the partition, which starts its [`Tenure`].
     pub fn entered(&self, me: NodeId, partition: Partition) -> Option<LayoutVersion> {
-        Some(self.newest_run(me, partition)?.entered)
+        Some(self.latest_tenure(me, partition)?.entered)
     }
 
-    fn newest_run(&self, me: NodeId, partition: Partition) -> Option<Part> {
+    fn latest_tenure(&self, me: NodeId, partition: Partition) -> Option<Tenure> {
         let newest_first = self.layouts.iter().rev();
         let mut run = newest_first
             .skip_while(|(_, layout)| !layout.holds(me, partition))
             .take_while(|(_, layout)| layout.holds(me, partition));
         let (&last, _) = run.next()?;
         let entered = run.last().map_or(last, |(&version, _)| version);
-        Some(Part { entered, last })
+        Some(Tenure { entered, last })
     }
 
-    /// Where the node `me` stands in a partition.
-    pub fn footing(&self, me: NodeId, partition: Partition) -> Footing {
-        let part = self.newest_run(me, partition).filter(|_| !self.lost.contains(&me));
-        Footing {
+    /// The state against which the node `me` checks requests for a partition.
+    pub fn fencing_state(&self, me: NodeId, partition: Partition) -> FencingState {
+        let part = self.latest_tenure(me, partition).filter(|_| !self.lost.contains(&me));
+        FencingState {
             view: self.view(partition),
             part,
         }
     }
 
-    /// Epoch fencing: may the node `me` serve a request on `partition` that was sent under `asked`?
-    pub fn admit<R: Rules>(&self, me: NodeId, partition: Partition, asked: View) -> Result<Admitted, Refusal> {
-        self.footing(me, partition).admit::<R>(partition, asked)
+    /// The released name of [`fencing_state`](Self::fencing_state).
+    #[doc(hidden)]
+    pub fn footing(&self, me: NodeId, partition: Partition) -> FencingState {
+        self.fencing_state(me, partition)
+    }
+
+    /// Epoch fencing: decides whether the node `me` can serve a request for `partition` that carries the view
+    /// `requested`.
+    pub fn admit<R: Rules>(&self, me: NodeId, partition: Partition, requested: View) -> Result<Admitted, Refusal> {
+        self.fencing_state(me, partition).admit::<R>(partition, requested)
     }
 }
 
@@ -325,7 +341,7 @@ mod tests {
     use crate::flaw::Sound;
     use alloc::vec;
 
-    /// Layout 1 holds everything at nodes 1, 2, 3; layout 2 at 1, 2, 4; layout 3 at 1, 2, 3 again.
+    /// All partitions are on nodes 1, 2 and 3 in layout 1, on 1, 2 and 4 in layout 2, and on 1, 2 and 3 in layout 3.
     fn moving() -> (Knowledge, [Layout; 3]) {
         let one = Layout::test(4, 4, &[0, 1, 2]);
         let two = one.then(&[0, 1, 3]);
@@ -343,7 +359,7 @@ mod tests {
     const P: Partition = Partition(3);
 
     #[test]
-    fn a_member_is_admitted_under_the_view_it_shares() {
+    fn owner_admits_a_request_with_the_same_view() {
         let (knowledge, _) = moving();
         let admitted = knowledge.admit::<Sound>(NodeId(2), P, view(1, 1)).unwrap();
         assert_eq!(
@@ -354,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_ahead_or_foreign_is_refused() {
+    fn request_is_rejected_for_a_stale_view_an_unknown_layout_or_a_non_owner() {
         let (mut knowledge, [_, two, _]) = moving();
         let admit = |knowledge: &Knowledge, node, view| knowledge.admit::<Sound>(NodeId(node), P, view);
         assert_eq!(
@@ -366,13 +382,13 @@ mod tests {
         assert_eq!(admit(&knowledge, 2, view(1, 1)), Err(Refusal::Stale(view(1, 2))));
         let raising = admit(&knowledge, 2, view(2, 2)).unwrap();
         assert!(raising.raises_view());
-        knowledge.hear(P, raising.view());
+        knowledge.adopt_view(P, raising.view());
         assert_eq!(admit(&knowledge, 2, view(1, 2)), Err(Refusal::Stale(view(2, 2))));
         assert_eq!(admit(&knowledge, 3, view(2, 2)), Err(Refusal::NotOwner(view(2, 2))));
     }
 
     #[test]
-    fn layouts_are_learned_in_order_and_never_exchanged() {
+    fn layouts_are_learned_in_order_and_never_replaced() {
         let (mut knowledge, [one, two, three]) = moving();
         assert_eq!(knowledge.learn(three.clone()), Err(LearnError::Gap(LayoutVersion(2))));
         assert_eq!(knowledge.learn(two.clone()), Ok(Learned::New));
@@ -391,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn who_left_and_came_back_enters_anew() {
+    fn node_that_reenters_starts_a_new_tenure() {
         let (mut knowledge, [_, two, three]) = moving();
         let entered = |knowledge: &Knowledge, node| knowledge.entered(NodeId(node), P).map(|version| version.0);
         assert_eq!(
@@ -411,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn quorums_are_over_the_replicas_of_the_view() {
+    fn replica_sets_cover_the_layouts_of_the_view() {
         let (mut knowledge, [_, two, _]) = moving();
         knowledge.learn(two).unwrap();
         let sets = knowledge.replica_sets::<Sound>(P, view(1, 2));

@@ -9,20 +9,20 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Accepted, Value};
 
-/// What is left of one replica's rows, in key order.
-type Rest<K, V> = Peekable<IntoIter<(K, Accepted<V>)>>;
+/// One replica's rows that have not been merged yet, in key order.
+type RemainingRows<K, V> = Peekable<IntoIter<(K, Accepted<V>)>>;
 
-/// The page that the answers make together.
+/// Merges the replies of a quorum into one page.
 pub(super) fn merge<K: Ord + Clone, V: Value, R: Rules>(
     sets: &ReplicaSets,
-    answers: Vec<(NodeId, Scanned<K, V>)>,
+    replies: Vec<(NodeId, Scanned<K, V>)>,
 ) -> Page<K, V> {
-    let bound = common_bound::<K, V, R>(&answers);
+    let bound = common_bound::<K, V, R>(&replies);
     let rest = |(node, scanned)| (node, rows_below::<K, V, R>(scanned, bound.as_ref()));
-    let mut answers: Vec<(NodeId, Rest<K, V>)> = answers.into_iter().map(rest).collect();
+    let mut replies: Vec<(NodeId, RemainingRows<K, V>)> = replies.into_iter().map(rest).collect();
     let (mut rows, mut suspects) = (Vec::new(), Vec::new());
-    let mut holders = Vec::with_capacity(answers.len());
-    while let Some((key, newest)) = next_row(&mut answers, &mut holders) {
+    let mut holders = Vec::with_capacity(replies.len());
+    while let Some((key, newest)) = next_row(&mut replies, &mut holders) {
         if is_suspect::<V, R>(sets, &holders, &newest) {
             suspects.push(key.clone());
         }
@@ -35,18 +35,19 @@ pub(super) fn merge<K: Ord + Clone, V: Value, R: Rules>(
     }
 }
 
-/// The first row that any replica shows, in its newest version, and who holds that.
+/// Consumes the lowest remaining key of all replies, and returns its newest value. Sets `holders` to the replicas that
+/// have that value.
 fn next_row<K: Ord, V: Value>(
-    answers: &mut [(NodeId, Rest<K, V>)],
+    replies: &mut [(NodeId, RemainingRows<K, V>)],
     holders: &mut Vec<NodeId>,
 ) -> Option<(K, Accepted<V>)> {
-    let keys = answers.iter_mut().map(|(_, rest)| rest.peek().map(|(key, _)| key));
+    let keys = replies.iter_mut().map(|(_, rest)| rest.peek().map(|(key, _)| key));
     let (_, first) = keys.zip(0..).filter_map(|(key, at)| Some((key?, at))).min()?;
-    let (node, rest) = answers.get_mut::<usize>(first)?;
+    let (node, rest) = replies.get_mut::<usize>(first)?;
     let (key, mut newest) = rest.next()?;
     holders.clear();
     holders.push(*node);
-    for (node, rest) in answers.iter_mut().skip(first + 1) {
+    for (node, rest) in replies.iter_mut().skip(first + 1) {
         let Some((_, held)) = rest.next_if(|(next, _)| *next == key) else {
             continue;
         };
@@ -61,17 +62,18 @@ fn next_row<K: Ord, V: Value>(
     Some((key, newest))
 }
 
-/// Beyond the smallest bound some answer says nothing: a row seen there by others alone proves nothing.
-fn common_bound<K: Ord + Clone, V, R: Rules>(answers: &[(NodeId, Scanned<K, V>)]) -> Option<K> {
-    let bounds = answers.iter().filter_map(|(_, scanned)| scanned.bound.clone());
+/// The smallest bound of all replies. Beyond it, at least one replica has not scanned, so the other replies are not a
+/// quorum.
+fn common_bound<K: Ord + Clone, V, R: Rules>(replies: &[(NodeId, Scanned<K, V>)]) -> Option<K> {
+    let bounds = replies.iter().filter_map(|(_, scanned)| scanned.bound.clone());
     if R::lacks(Flaw::MergeBeyondBound) {
-        let to_the_end = answers.iter().any(|(_, scanned)| scanned.bound.is_none());
+        let to_the_end = replies.iter().any(|(_, scanned)| scanned.bound.is_none());
         return bounds.max().filter(|_| !to_the_end);
     }
     bounds.min()
 }
 
-fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<&K>) -> Rest<K, V> {
+fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<&K>) -> RemainingRows<K, V> {
     let mut rows = scanned.rows;
     if let Some(bound) = bound {
         rows.truncate(rows.partition_point(|(key, _)| key < bound));
@@ -82,15 +84,15 @@ fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<
     rows.into_iter().peekable()
 }
 
-/// Is there no majority that holds this version?
+/// Whether no quorum holds the newest value, so that the row needs a repair.
 fn is_suspect<V: Value, R: Rules>(sets: &ReplicaSets, holders: &[NodeId], newest: &Accepted<V>) -> bool {
     let live = newest.content.live().is_some();
     if R::lacks(Flaw::ListingWithoutRepair) || (!live && R::lacks(Flaw::RepairLiveRowsOnly)) {
         return false;
     }
-    let alike = |node| match holders.contains(&node) {
+    let vote = |node| match holders.contains(&node) {
         true => Vote::Yes,
         false => Vote::No,
     };
-    sets.verdict(alike) != Verdict::Reached
+    sets.verdict(vote) != Verdict::Reached
 }

@@ -20,14 +20,20 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Accepted, Value};
 use crate::stamp::Stamp;
-pub use skip::{Deleted, Skip, SkipStep, Tombstones};
+pub use skip::{Skip, SkipStep, TombstoneRun, Tombstones};
 
-/// One replica's answer to a range read. Everything it tells is durable when it is sent.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::ReplyFilter as Counted;
+#[doc(hidden)]
+pub use self::TombstoneRun as Deleted;
+
+/// One replica's reply to a range read. All state that it reports is durable when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Scanned<K, V> {
-    /// Heads of the rows that hold something, in key order.
+    /// The rows that hold a value or a tombstone, in key order and without inline bodies.
     pub rows: Vec<(K, Accepted<V>)>,
-    /// The rows below this key are all there; nothing: the range was scanned to its end.
+    /// The reply includes every row below this key. `None` if the replica scanned to the end of the range.
     pub bound: Option<K>,
     /// The gate, as it was before the rows were read.
     pub gate: GateState,
@@ -39,18 +45,18 @@ pub struct Scanned<K, V> {
 pub struct Page<K, V> {
     /// The newest version of every row below the bound, tombstones included.
     pub rows: BTreeMap<K, Accepted<V>>,
-    /// Rows that must be read one by one before the page is used.
+    /// The rows on which no quorum agrees. Each must be read individually before the page is used.
     pub suspects: Vec<K>,
-    /// The page ends below this key; nothing: it reaches the end of the range.
+    /// The end of the page, exclusive; `None` at the end of the range.
     pub bound: Option<K>,
 }
 
-/// Which answers count.
+/// Selects the replies that count towards a listing's quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Counted {
-    /// All.
+pub enum ReplyFilter {
+    /// All replies.
     All,
-    /// Those of replicas whose gate a deletion closed under this ballot.
+    /// Only replies from replicas whose gate a deletion closed under this ballot.
     GateClosedUnder(Stamp),
 }
 
@@ -58,24 +64,24 @@ pub enum Counted {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Listing<K, V, R> {
     sets: ReplicaSets,
-    counted: Counted,
-    answers: BTreeMap<NodeId, Scanned<K, V>>,
+    counted: ReplyFilter,
+    replies: BTreeMap<NodeId, Scanned<K, V>>,
     rules: PhantomData<R>,
 }
 
-/// How a listing stands.
+/// The state of a listing after a reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Ord + Deserialize<'de>, V: Deserialize<'de>"))]
 pub enum ListingStep<K, V> {
-    /// More answers are needed.
+    /// More replies are needed.
     Wait,
-    /// Here is the page.
+    /// A quorum has replied, and this is the merged page.
     Done(Page<K, V>),
-    /// Too many replicas' gates are not as they must be: another deletion took over.
+    /// Too few replicas have the required gate, because another deletion took over.
     Overtaken,
 }
 
-/// It is told what a replica showed.
+/// The input is a replica's reply.
 impl<K: Ord + Clone, V: Value, R: Rules> Machine<(NodeId, Scanned<K, V>)> for Listing<K, V, R> {
     type Step = ListingStep<K, V>;
 
@@ -85,26 +91,26 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<(NodeId, Scanned<K, V>)> for Li
 }
 
 impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
-    /// A listing that asked every replica of `sets`.
-    pub fn new(sets: ReplicaSets, counted: Counted) -> Self {
+    /// Creates a listing whose request is sent to every replica of `sets`.
+    pub fn new(sets: ReplicaSets, counted: ReplyFilter) -> Self {
         Listing {
             sets: sets.for_reads::<R>(),
             counted,
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             rules: PhantomData,
         }
     }
 
-    /// One replica's answer. The listing is over when it says anything but to wait.
+    /// Handles one replica's reply. Any result other than [`ListingStep::Wait`] finishes the listing.
     pub fn on_scanned(&mut self, from: NodeId, scanned: Scanned<K, V>) -> ListingStep<K, V> {
-        self.answers.entry(from).or_insert(scanned);
+        self.replies.entry(from).or_insert(scanned);
         let missing = usize::from(R::lacks(Flaw::ListingFromOne));
         match self.sets.verdict_short_of(missing, |node| self.vote(node)) {
             Verdict::Pending => ListingStep::Wait,
             Verdict::Impossible => ListingStep::Overtaken,
             Verdict::Reached => {
-                let answers = core::mem::take(&mut self.answers).into_iter();
-                let counted = answers.filter(|(_, scanned)| self.counts(scanned)).collect();
+                let replies = core::mem::take(&mut self.replies).into_iter();
+                let counted = replies.filter(|(_, scanned)| self.counts(scanned)).collect();
                 ListingStep::Done(merge::merge::<K, V, R>(&self.sets, counted))
             }
         }
@@ -112,13 +118,13 @@ impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
 
     fn counts(&self, scanned: &Scanned<K, V>) -> bool {
         match self.counted {
-            Counted::All => true,
-            Counted::GateClosedUnder(ballot) => scanned.gate.counts_for::<R>(ballot),
+            ReplyFilter::All => true,
+            ReplyFilter::GateClosedUnder(ballot) => scanned.gate.counts_for::<R>(ballot),
         }
     }
 
     fn vote(&self, node: NodeId) -> Vote {
-        match self.answers.get(&node) {
+        match self.replies.get(&node) {
             Some(scanned) if self.counts(scanned) => Vote::Yes,
             Some(_) => Vote::No,
             None => Vote::Open,
@@ -127,7 +133,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
 }
 
 impl<K: Ord + Clone, V: Value> Page<K, V> {
-    /// Takes the result of reading a suspect.
+    /// Replaces a suspect with the result of reading it.
     pub fn repaired(&mut self, key: &K, found: Option<Accepted<V>>) {
         self.suspects.retain(|suspect| suspect != key);
         match found {
@@ -136,9 +142,12 @@ impl<K: Ord + Clone, V: Value> Page<K, V> {
         };
     }
 
-    /// What the page says to a deletion, which reads no suspect again: a live row counts, no matter which replica shows
-    /// it. The read could be answered by replicas whose gate is still open, miss the row there, and one of them accept
-    /// it right after, which makes it a majority (found by checking).
+    /// Whether the page shows the bucket to be empty, for a deletion. A live row on any counted replica makes it
+    /// non-empty.
+    ///
+    /// Model checking showed that a deletion must not read suspects again. Replicas whose gate is still open could
+    /// report the row as absent, and one of them could accept it immediately afterwards, which would put the row on a
+    /// majority.
     pub fn emptiness<R: Rules>(&self) -> Emptiness {
         let skipped = |key: &K| R::lacks(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
         let live = |(key, held): (&K, &Accepted<V>)| held.content.live().is_some() && !skipped(key);

@@ -1,8 +1,8 @@
 //! Skipping runs of tombstones.
 //!
-//! A listing that finds only tombstones asks the replicas where the run ends, and for its digest. If a majority agrees
-//! on both, the range contains no live row and no suspect, and the listing continues after it. Otherwise, it reads
-//! normal pages.
+//! A listing that finds only tombstones queries the replicas for the end of the run, and for its digest. If a majority
+//! agrees on both, the range contains no live row and no suspect, and the listing continues after it. Otherwise, it
+//! reads normal pages.
 //!
 //! Agreement on the end is not enough. A delete that reached only one replica could then take effect, and a later
 //! listing could show the object again.
@@ -14,80 +14,81 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::leaves::hash;
 use crate::flaw::{Flaw, Rules};
-use crate::layout::name_of;
+use crate::layout::row_digest;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Accepted, Value};
 
-/// Number and digest of some tombstones. Those of two stretches add up, so that a replica can remember them in parts.
+/// The count and digest of a set of tombstones. Both are additive, so a replica can cache them for parts of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tombstones {
-    /// How many.
+    /// The number of tombstones.
     pub count: u64,
     sum: u64,
 }
 
 impl Tombstones {
-    /// Takes in those of another stretch.
+    /// Adds the tombstones of another range.
     pub fn add_all(&mut self, other: Tombstones) {
         self.count += other.count;
         self.sum = self.sum.wrapping_add(other.sum);
     }
 
-    /// Takes in the next row, unless the stretch ends before it: because it is live, or because there are `limit` already.
+    /// Adds the next row and returns true, unless the run ends before it because the row is live or `limit` has been
+    /// reached.
     pub fn take<V: Value>(&mut self, key: &[u8], held: &Accepted<V>, limit: u64) -> bool {
         let is_taken = held.content.live().is_none() && self.count < limit;
         if is_taken {
-            let sum = hash(key, &[&name_of(held)]);
+            let sum = hash(key, &[&row_digest(held)]);
             self.add_all(Tombstones { count: 1, sum });
         }
         is_taken
     }
 }
 
-/// The tombstones that a range begins with at one replica. They are durable when this is sent.
+/// The run of tombstones at the start of a range on one replica. They are durable when this reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Deleted<K> {
-    /// All that it holds below `until`.
+pub struct TombstoneRun<K> {
+    /// All tombstones in the range below `until`.
     pub tombstones: Tombstones,
-    /// The first other row that holds something; nothing: the range has none.
+    /// The key of the first row after the run; `None` if the range has no further row.
     pub until: Option<K>,
 }
 
-/// The question for them, in flight.
+/// A query for a run of tombstones, in flight on its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Skip<K, R> {
     sets: ReplicaSets,
-    answers: BTreeMap<NodeId, Deleted<K>>,
+    replies: BTreeMap<NodeId, TombstoneRun<K>>,
     rules: PhantomData<R>,
 }
 
-/// How it stands.
+/// The state of a [`Skip`] after a reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SkipStep<K> {
-    /// More answers are needed.
+    /// More replies are needed.
     Wait,
-    /// The listing goes on at this key; nothing: it is over.
+    /// The listing continues at this key, or is finished if it is `None`.
     To(Option<K>),
-    /// A majority answered, and not alike. They may agree on fewer tombstones than the fewest that one told of.
+    /// A majority has replied, but does not agree. The replicas may still agree on a run that is shorter than `fewest`.
     Differing {
-        /// That number.
+        /// The smallest number of tombstones that any replica reported.
         fewest: u64,
     },
 }
 
 impl<K, R: Rules> Skip<K, R> {
-    /// One that asked the replicas of `sets`.
+    /// Creates a query that is sent to the replicas of `sets`.
     pub fn new(sets: ReplicaSets) -> Self {
         Skip {
             sets: sets.for_reads::<R>(),
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             rules: PhantomData,
         }
     }
 
-    fn is_majority(&self, counts: impl Fn(&Deleted<K>) -> bool) -> bool {
-        let vote = |node| match self.answers.get(&node).is_some_and(&counts) {
+    fn is_majority(&self, counts: impl Fn(&TombstoneRun<K>) -> bool) -> bool {
+        let vote = |node| match self.replies.get(&node).is_some_and(&counts) {
             true => Vote::Yes,
             false => Vote::No,
         };
@@ -96,19 +97,19 @@ impl<K, R: Rules> Skip<K, R> {
     }
 }
 
-/// It is told what a replica said, and is over when it says anything but to wait.
-impl<K: Ord + Clone, R: Rules> Machine<(NodeId, Deleted<K>)> for Skip<K, R> {
+/// The input is a replica's reply. Any output other than [`SkipStep::Wait`] finishes the query.
+impl<K: Ord + Clone, R: Rules> Machine<(NodeId, TombstoneRun<K>)> for Skip<K, R> {
     type Step = SkipStep<K>;
 
-    fn on(&mut self, (from, said): (NodeId, Deleted<K>)) -> SkipStep<K> {
-        self.answers.entry(from).or_insert_with(|| said.clone());
-        let is_alike = |other: &Deleted<K>| {
-            other.until == said.until && (other.tombstones == said.tombstones || R::lacks(Flaw::SkipWithoutDigest))
+    fn on(&mut self, (from, reply): (NodeId, TombstoneRun<K>)) -> SkipStep<K> {
+        self.replies.entry(from).or_insert_with(|| reply.clone());
+        let agrees = |other: &TombstoneRun<K>| {
+            other.until == reply.until && (other.tombstones == reply.tombstones || R::lacks(Flaw::SkipWithoutDigest))
         };
-        if self.is_majority(is_alike) {
-            return SkipStep::To(said.until);
+        if self.is_majority(agrees) {
+            return SkipStep::To(reply.until);
         }
-        let counts = self.answers.values().map(|answer| answer.tombstones.count);
+        let counts = self.replies.values().map(|reply| reply.tombstones.count);
         match counts.min().filter(|_| self.is_majority(|_| true)) {
             Some(fewest) => SkipStep::Differing { fewest },
             None => SkipStep::Wait,

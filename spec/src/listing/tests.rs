@@ -27,7 +27,7 @@ fn live(time: u64, value: u8) -> Accepted<Number> {
     }
 }
 
-fn dead(time: u64) -> Accepted<Number> {
+fn tombstone(time: u64) -> Accepted<Number> {
     Accepted {
         content: Content::Tombstone,
         ..live(time, 0)
@@ -44,7 +44,7 @@ fn scanned(rows: Vec<(u8, Accepted<Number>)>, bound: Option<u8>) -> Scanned<u8, 
 
 fn page(first: Scanned<u8, Number>, second: Scanned<u8, Number>) -> Page<u8, Number> {
     let sets = ReplicaSets::new(vec![vec![NodeId(1), NodeId(2), NodeId(3)]]);
-    let mut listing: Listing<u8, Number, Sound> = Listing::new(sets, Counted::All);
+    let mut listing: Listing<u8, Number, Sound> = Listing::new(sets, ReplyFilter::All);
     assert_eq!(listing.on_scanned(NodeId(1), first), ListingStep::Wait);
     match listing.on_scanned(NodeId(3), second) {
         ListingStep::Done(page) => page,
@@ -53,29 +53,29 @@ fn page(first: Scanned<u8, Number>, second: Scanned<u8, Number>) -> Page<u8, Num
 }
 
 #[test]
-fn what_a_majority_reports_alike_is_no_suspect() {
+fn rows_on_which_a_majority_agrees_are_not_suspects() {
     let page = page(
-        scanned(vec![(1, live(5, 1)), (2, dead(6))], None),
-        scanned(vec![(1, live(5, 1)), (2, dead(6))], None),
+        scanned(vec![(1, live(5, 1)), (2, tombstone(6))], None),
+        scanned(vec![(1, live(5, 1)), (2, tombstone(6))], None),
     );
     assert!(page.suspects.is_empty() && page.bound.is_none());
     assert_eq!(page.live().collect::<Vec<_>>(), vec![(&1, &Number(1))]);
 }
 
 #[test]
-fn the_newest_wins_and_is_repaired_tombstones_too() {
+fn differing_rows_and_tombstones_are_suspects_until_repaired() {
     let mut page = page(
-        scanned(vec![(1, live(5, 1)), (2, dead(6))], None),
+        scanned(vec![(1, live(5, 1)), (2, tombstone(6))], None),
         scanned(vec![(1, live(7, 2)), (2, live(3, 9))], None),
     );
     assert_eq!(page.suspects, vec![1, 2]);
     page.repaired(&1, Some(live(7, 2)));
-    page.repaired(&2, Some(dead(6)));
+    page.repaired(&2, Some(tombstone(6)));
     assert_eq!(page.live().collect::<Vec<_>>(), vec![(&1, &Number(2))]);
 }
 
 #[test]
-fn the_page_ends_where_the_shortest_answer_ends() {
+fn page_ends_where_the_shortest_reply_ends() {
     let page = page(
         scanned(vec![(1, live(5, 1))], Some(2)),
         scanned(vec![(1, live(5, 1)), (2, live(6, 2))], None),
@@ -84,10 +84,13 @@ fn the_page_ends_where_the_shortest_answer_ends() {
 }
 
 #[test]
-fn a_live_row_that_somebody_lacks_is_a_suspect() {
-    // Whether its tombstone was forgotten there, or it was never there: reading the row finds out.
-    let lacks = scanned(vec![], None);
-    assert_eq!(page(scanned(vec![(1, live(5, 1))], None), lacks).suspects, vec![1]);
+fn live_row_missing_on_one_replica_is_a_suspect() {
+    // The replica may have purged a tombstone, or may never have had the row. Only a read can determine which.
+    let without_row = scanned(vec![], None);
+    assert_eq!(
+        page(scanned(vec![(1, live(5, 1))], None), without_row).suspects,
+        vec![1]
+    );
 }
 
 #[test]
@@ -97,7 +100,10 @@ fn a_deletion_counts_a_live_row_that_one_replica_shows() {
         (seen.suspects.as_slice(), seen.emptiness::<Sound>()),
         (&[1][..], Emptiness::Live)
     );
-    let deleted = page(scanned(vec![(1, live(5, 1))], None), scanned(vec![(1, dead(6))], None));
+    let deleted = page(
+        scanned(vec![(1, live(5, 1))], None),
+        scanned(vec![(1, tombstone(6))], None),
+    );
     assert_eq!(deleted.emptiness::<Sound>(), Emptiness::Empty);
 }
 
@@ -111,7 +117,7 @@ fn a_deletion_counts_only_gates_that_it_closed() {
         },
         ..scanned(vec![], None)
     };
-    let mut listing: Listing<u8, Number, Sound> = Listing::new(sets, Counted::GateClosedUnder(Stamp::new(4, 1)));
+    let mut listing: Listing<u8, Number, Sound> = Listing::new(sets, ReplyFilter::GateClosedUnder(Stamp::new(4, 1)));
     assert_eq!(listing.on_scanned(NodeId(1), closed(4)), ListingStep::Wait);
     assert_eq!(listing.on_scanned(NodeId(2), closed(8)), ListingStep::Wait);
     assert_eq!(

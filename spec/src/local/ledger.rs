@@ -3,7 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
 
-use crate::digest::comparison::Summed;
+use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Leaf, LeafSet};
 use crate::flaw::{Flaw, Rules};
 use crate::register::Accepted;
@@ -19,7 +19,8 @@ const GROUPS: u32 = 64;
 /// The fence versions of the shards in a partition. A shard that is not listed has version 0.
 pub type Fences = BTreeMap<ShardId, u64>;
 
-/// What a replica knows about its copy of one partition. Times are milliseconds on the replica's monotonic clock.
+/// A replica's record of confirmed rows and staleness for one partition. Times are milliseconds on the replica's
+/// monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ledger {
     /// The comparison in progress.
@@ -83,8 +84,8 @@ impl Ledger {
     ///
     /// If a digest omits a tombstone, its replica seems to agree with one that has no row. The tombstone may belong to a
     /// failed delete, and a replica without it can still accept the deleted value.
-    pub fn is_renewed_by<R: Rules>(digests: Summed) -> bool {
-        matches!(digests, Summed::ALL_ROWS | Summed::Everything) || R::lacks(Flaw::ComparedTombstoneConfirmed)
+    pub fn is_renewed_by<R: Rules>(digests: DigestScope) -> bool {
+        matches!(digests, DigestScope::ALL_ROWS | DigestScope::Everything) || R::lacks(Flaw::ComparedTombstoneConfirmed)
     }
 
     /// Whether a tombstone has been purged since the comparison in progress started.
@@ -116,8 +117,8 @@ impl Ledger {
         self.was_compared::<R>(key, row.ballot) || self.was_announced::<R>(key, row.ballot)
     }
 
-    /// The same for the current row of a versioned key, together with the row of the version that it refers to. A version
-    /// that is live only on a minority can still be aborted.
+    /// Like [`is_confirmed`](Self::is_confirmed), for the current row of a versioned key together with the row of the
+    /// version that it refers to. A version that is live only on a minority can still be aborted.
     pub fn is_version_confirmed<R: Rules>(&self, current: (&[u8], Stamp), version: (&[u8], Stamp)) -> bool {
         let is_live = || self.was_compared::<R>(version.0, version.1) || R::lacks(Flaw::UnconfirmedVersionServed);
         (self.was_compared::<R>(current.0, current.1) && is_live()) || self.was_announced::<R>(current.0, current.1)
@@ -128,8 +129,8 @@ impl Ledger {
         (self.finished.as_ref()).is_some_and(|comparison| !comparison.purged.contains(&group_of(key)))
     }
 
-    /// An upper bound on the age of any acknowledged write that the replica lacks for this row; `None` if there is no bound.
-    /// `fence` is the replica's fence for the row's shard.
+    /// An upper bound on the age of any acknowledged write to this row that the replica is missing; `None` if there is
+    /// no bound. `fence` is the replica's fence for the row's shard.
     pub fn staleness_ms<R: Rules>(&self, key: &[u8], fence: Option<&Fence>, now_ms: u64) -> Option<u64> {
         let comparison = self.finished.as_ref()?;
         if let Some(shard) = shard_of_row(key) {

@@ -14,7 +14,7 @@
 //! A report rests on two facts, which the replica keeps in a [`Ledger`].
 //!
 //! - A row is *confirmed* if its ballot is known to be on a majority, like a clean version in CRAQ (Terrace and Freedman
-//!   2009). Either a coordinator has said so after an operation, or anti-entropy has found the same row on a quorum.
+//!   2009). Either a coordinator has confirmed it after an operation, or anti-entropy has found the same row on a quorum.
 //! - The *staleness* of a replica is the time since the start of the last anti-entropy comparison that left it with
 //!   everything that a quorum held. It is measured on the replica's own monotonic clock.
 //!

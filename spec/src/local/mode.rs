@@ -109,7 +109,7 @@ impl Mode {
                 report.agrees.is_none() || is_confirmed || R::lacks(Flaw::PurgedNullVersionTrusted)
             }
             (Mode::Bounded { .. }, Some(_)) => is_confirmed,
-            // A conditional write that reached a minority may have lost, and its client may have been told so.
+            // A conditional write that reached a minority may have lost, and its client may have received that result.
             (Mode::Offline { .. }, Some(row)) => {
                 is_confirmed || row.base.is_none() || R::lacks(Flaw::OfflineServesProposal)
             }

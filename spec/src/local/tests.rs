@@ -1,5 +1,5 @@
 use super::*;
-use crate::digest::comparison::Summed;
+use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Leaf, LeafSet};
 use crate::flaw::Sound;
 use crate::register::{Accepted, Content, OpId};
@@ -56,8 +56,8 @@ fn a_comparison_confirms_a_tombstone() {
 
 #[test]
 fn only_digests_with_all_tombstones_renew_a_ledger() {
-    let recent = Summed::Values { tombstones_since_us: 1 };
-    let renews = [Summed::ALL_ROWS, Summed::Everything, recent].map(Ledger::is_renewed_by::<Sound>);
+    let recent = DigestScope::Values { tombstones_since_us: 1 };
+    let renews = [DigestScope::ALL_ROWS, DigestScope::Everything, recent].map(Ledger::is_renewed_by::<Sound>);
     assert_eq!(renews, [true, true, false]);
 }
 

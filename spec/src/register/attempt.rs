@@ -15,75 +15,77 @@ use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
 
-/// Who a request goes to.
+/// The recipients of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Audience {
     /// Every replica of the partition.
     All,
-    /// One of them.
+    /// One replica.
     One(NodeId),
 }
 
-/// A request to send.
+/// A request for the driver to send in one round.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Ask<V> {
-    /// Comes back with the replies.
+pub struct RoundRequest<V> {
+    /// The round number, which the driver passes back with each reply.
     pub round: u32,
-    /// Who is asked.
+    /// The recipients.
     pub audience: Audience,
-    /// What.
+    /// The request.
     pub request: Request<V>,
 }
 
-/// What an attempt wants next.
+/// The next action of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Step<V, O> {
-    /// More replies.
+    /// Wait for more replies.
     Wait,
-    /// This request sent. Requests of earlier rounds need not be sent again.
-    Ask(Ask<V>),
-    /// A call of [`Attempt::again`] with a fresh stamp above this one, after a pause if others compete.
+    /// Send this request. Requests of earlier rounds need not be resent.
+    Ask(RoundRequest<V>),
+    /// Call [`Attempt::again`] with a fresh stamp, after a backoff if there is contention.
     Again {
-        /// The newest stamp seen.
+        /// The newest stamp seen, which the fresh stamp must exceed.
         above: Stamp,
     },
-    /// Nothing: this is the outcome.
+    /// The attempt has finished with this outcome.
     Done(O),
 }
 
-/// One operation in flight at its coordinator. Lives in memory, and may die at any moment.
+/// One operation in flight on its coordinator. It exists only in memory, and can be abandoned at any moment.
 pub trait Attempt<V: Value> {
-    /// How it may end.
+    /// The result of the attempt.
     type Outcome;
 
-    /// Begins, with a fresh stamp.
+    /// Starts the attempt with a fresh stamp.
     fn start(&mut self, stamp: Stamp) -> Step<V, Self::Outcome>;
-    /// Goes on after [`Step::Again`], with a fresh stamp above the one named there.
+    /// Resumes after [`Step::Again`], with a fresh stamp above the one in that step.
     fn again(&mut self, stamp: Stamp) -> Step<V, Self::Outcome>;
-    /// A reply of `from` to the request of `round`.
+    /// Handles the reply of `from` to the request of `round`.
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> Step<V, Self::Outcome>;
-    /// Replicas had ample time to answer and some did not: goes on without them where that is possible.
+    /// Handles the straggler timeout: some replicas have not replied, so the attempt continues without them if it can.
     fn on_patience(&mut self) -> Step<V, Self::Outcome>;
-    /// The coordinator's view rose to one with these replicas. Answers given under the older view are void, for a phase
-    /// takes all of them under one view. A write, a write-back or a read does its phase again with the same stamp; what
-    /// follows a ballot starts over with a new one, since its promises are void too.
+    /// Handles an advance of the coordinator's view to one with these replicas.
+    ///
+    /// Replies under the older view are discarded, because all replies of a phase must be under one view. A write
+    /// repeats its phase under the same stamp, and a read starts again. An attempt that has prepared a ballot restarts
+    /// with a new one, because its promises are discarded too.
     fn on_view(&mut self, sets: ReplicaSets) -> Step<V, Self::Outcome>;
-    /// The deadline passed: the outcome as far as it is known. No method is called after this one.
+    /// Returns the outcome, as far as it is known, when the deadline has passed. No method is called after this one.
     fn on_deadline(&self) -> Self::Outcome;
 }
 
-/// What an attempt is told: its methods, as values.
+/// An input to an attempt. Each variant corresponds to one method of [`Attempt`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input<V> {
-    /// Begin under this stamp.
+    /// Start under this stamp.
     Start(Stamp),
-    /// Go on under this stamp.
+    /// Resume under this stamp.
     Again(Stamp),
-    /// A reply to the request of this round.
+    /// A replica's reply to the request of this round.
     Reply(u32, NodeId, Reply<V>),
-    /// Replicas had ample time.
+    /// The straggler timeout has expired.
     Patience,
-    /// The view rose; these are the replicas.
+    /// The view has advanced to one with these replicas.
     View(ReplicaSets),
     /// The deadline passed.
     Deadline,
@@ -108,154 +110,157 @@ impl<V: Value, A: Attempt<V>> Machine<Input<V>> for A {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Round<A> {
     pub(super) number: u32,
-    answers: BTreeMap<NodeId, A>,
+    replies: BTreeMap<NodeId, A>,
 }
 
 impl<A> Round<A> {
     pub(super) fn numbered(number: u32) -> Self {
         Round {
             number,
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
         }
     }
 
-    /// Forgets the answers that `keep` does not want; replies to the requests before are ignored from now on.
+    /// Advances to the next round, and discards the replies for which `keep` is false.
     pub(super) fn next(&mut self, keep: impl Fn(&A) -> bool) {
         self.number += 1;
-        self.answers.retain(|_, answer| keep(answer));
+        self.replies.retain(|_, reply| keep(reply));
     }
 
-    pub(super) fn insert(&mut self, from: NodeId, answer: A) {
-        self.answers.entry(from).or_insert(answer);
+    pub(super) fn insert(&mut self, from: NodeId, reply: A) {
+        self.replies.entry(from).or_insert(reply);
     }
 
-    pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, &A)> {
-        self.answers.iter().map(|(node, answer)| (*node, answer))
+    pub(super) fn replies(&self) -> impl Iterator<Item = (NodeId, &A)> {
+        self.replies.iter().map(|(node, reply)| (*node, reply))
     }
 
-    /// Is there a quorum of answers that `agree`? `missing` is zero but for flawed rules.
+    /// Tests whether a quorum of the replies satisfies `agree`. `missing` shrinks the quorum, and is zero except in
+    /// flawed rules.
     pub(super) fn verdict(&self, sets: &ReplicaSets, missing: usize, agree: impl Fn(&A) -> bool) -> Verdict {
-        sets.verdict_short_of(missing, |node| match self.answers.get(&node) {
-            Some(answer) if agree(answer) => Vote::Yes,
+        sets.verdict_short_of(missing, |node| match self.replies.get(&node) {
+            Some(reply) if agree(reply) => Vote::Yes,
             Some(_) => Vote::No,
             None => Vote::Open,
         })
     }
 }
 
-/// What a replica said about a value that it was to take.
+/// A replica's reply to a write, a write-back or a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Taken {
+pub(super) enum AcceptReply {
     Yes,
     Newer(Stamp),
     Gated,
     TooFarAhead,
 }
 
-impl Taken {
+impl AcceptReply {
     pub(super) fn of<V>(reply: &Reply<V>) -> Option<Self> {
         match reply {
-            Reply::Accept => Some(Taken::Yes),
-            Reply::Nack { seen } => Some(Taken::Newer(*seen)),
-            Reply::Gated => Some(Taken::Gated),
-            Reply::TooFarAhead => Some(Taken::TooFarAhead),
+            Reply::Accept => Some(AcceptReply::Yes),
+            Reply::Nack { seen } => Some(AcceptReply::Newer(*seen)),
+            Reply::Gated => Some(AcceptReply::Gated),
+            Reply::TooFarAhead => Some(AcceptReply::TooFarAhead),
             Reply::Row { .. } | Reply::Promise { .. } => None,
         }
     }
 
     pub(super) fn is_yes(&self) -> bool {
-        *self == Taken::Yes
+        *self == AcceptReply::Yes
     }
 }
 
-impl Round<Taken> {
-    /// The newest stamp that stood in somebody's way.
+impl Round<AcceptReply> {
+    /// The highest stamp reported in a rejection.
     pub(super) fn newest_nack(&self) -> Option<Stamp> {
-        let seen = |taken: &Taken| match taken {
-            Taken::Newer(seen) => Some(*seen),
-            Taken::Yes | Taken::Gated | Taken::TooFarAhead => None,
+        let seen = |vote: &AcceptReply| match vote {
+            AcceptReply::Newer(seen) => Some(*seen),
+            AcceptReply::Yes | AcceptReply::Gated | AcceptReply::TooFarAhead => None,
         };
-        self.answers().filter_map(|(_, taken)| seen(taken)).max()
+        self.replies().filter_map(|(_, vote)| seen(vote)).max()
     }
 
-    pub(super) fn has_gate(&self) -> bool {
-        self.answers().any(|(_, taken)| *taken == Taken::Gated)
+    pub(super) fn is_gated(&self) -> bool {
+        self.replies().any(|(_, vote)| *vote == AcceptReply::Gated)
     }
 }
 
-/// What a replica said to a ballot.
+/// A replica's reply to a `Prepare` request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Promised<V> {
-    /// Promised; this is held, under this floor.
-    Yes(Held<V>, Stamp),
+pub(super) enum PrepareReply<V> {
+    /// The replica made the promise, and reported this value and purge watermark.
+    Yes(ReadReply<V>, Stamp),
     Newer(Stamp),
     TooFarAhead,
 }
 
-impl<V: Value> Promised<V> {
+impl<V: Value> PrepareReply<V> {
     pub(super) fn of(reply: Reply<V>) -> Option<Self> {
         match reply {
-            Reply::Promise { accepted, floor } => Some(Promised::Yes(Held { accepted }, floor)),
-            Reply::Nack { seen } => Some(Promised::Newer(seen)),
-            Reply::TooFarAhead => Some(Promised::TooFarAhead),
+            Reply::Promise { accepted, floor } => Some(PrepareReply::Yes(ReadReply { accepted }, floor)),
+            Reply::Nack { seen } => Some(PrepareReply::Newer(seen)),
+            Reply::TooFarAhead => Some(PrepareReply::TooFarAhead),
             Reply::Row { .. } | Reply::Accept | Reply::Gated => None,
         }
     }
 
     pub(super) fn is_yes(&self) -> bool {
-        matches!(self, Promised::Yes(..))
+        matches!(self, PrepareReply::Yes(..))
     }
 
     fn held(&self) -> Option<&Accepted<V>> {
         match self {
-            Promised::Yes(held, _) => held.accepted.as_ref(),
-            Promised::Newer(_) | Promised::TooFarAhead => None,
+            PrepareReply::Yes(held, _) => held.accepted.as_ref(),
+            PrepareReply::Newer(_) | PrepareReply::TooFarAhead => None,
         }
     }
 }
 
-impl<V: Value> Round<Promised<V>> {
+impl<V: Value> Round<PrepareReply<V>> {
     /// The newest value among the promises.
     pub(super) fn newest(&self) -> Option<&Accepted<V>> {
-        newest(self.answers().filter_map(|(_, promised)| promised.held()))
+        newest(self.replies().filter_map(|(_, promised)| promised.held()))
     }
 
-    /// Do promises of a quorum all tell of the value accepted under `ballot` (zero: of none)?
+    /// Whether a quorum of promises reports the value that was accepted under `ballot`, or no value if `ballot` is
+    /// zero.
     pub(super) fn agrees_on(&self, sets: &ReplicaSets, ballot: Stamp) -> bool {
-        let holds = |promised: &Promised<V>| promised.held().map_or(Stamp::ZERO, |held| held.ballot) == ballot;
+        let holds = |promised: &PrepareReply<V>| promised.held().map_or(Stamp::ZERO, |held| held.ballot) == ballot;
         self.verdict(sets, 0, |promised| promised.is_yes() && holds(promised)) == Verdict::Reached
     }
 
-    /// The highest floor among the promises without a row: a value at or below it may have been there, and be forgotten.
+    /// The highest purge watermark among the promises without a row. A tombstone at or below it may have existed and
+    /// been purged.
     pub(super) fn floor(&self) -> Stamp {
-        let floor = |promised: &Promised<V>| match promised {
-            Promised::Yes(held, floor) if held.accepted.is_none() => Some(*floor),
-            Promised::Yes(..) | Promised::Newer(_) | Promised::TooFarAhead => None,
+        let floor = |promised: &PrepareReply<V>| match promised {
+            PrepareReply::Yes(held, floor) if held.accepted.is_none() => Some(*floor),
+            PrepareReply::Yes(..) | PrepareReply::Newer(_) | PrepareReply::TooFarAhead => None,
         };
-        let floors = self.answers().filter_map(|(_, promised)| floor(promised));
+        let floors = self.replies().filter_map(|(_, promised)| floor(promised));
         floors.max().unwrap_or(Stamp::ZERO)
     }
 
-    /// The newest stamp that stood in the way.
+    /// The highest stamp reported in a rejection.
     pub(super) fn newest_nack(&self) -> Option<Stamp> {
-        let seen = |promised: &Promised<V>| match promised {
-            Promised::Newer(seen) => Some(*seen),
-            Promised::Yes(..) | Promised::TooFarAhead => None,
+        let seen = |promised: &PrepareReply<V>| match promised {
+            PrepareReply::Newer(seen) => Some(*seen),
+            PrepareReply::Yes(..) | PrepareReply::TooFarAhead => None,
         };
-        self.answers().filter_map(|(_, promised)| seen(promised)).max()
+        self.replies().filter_map(|(_, promised)| seen(promised)).max()
     }
 }
 
-/// What a replica holds, as a read is told.
+/// The value that a replica reports in a reply to a read or in a promise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Held<V> {
+pub(super) struct ReadReply<V> {
     pub(super) accepted: Option<Accepted<V>>,
 }
 
-impl<V: Value> Held<V> {
+impl<V: Value> ReadReply<V> {
     pub(super) fn of(reply: Reply<V>) -> Option<Self> {
         match reply {
-            Reply::Row { accepted } => Some(Held { accepted }),
+            Reply::Row { accepted } => Some(ReadReply { accepted }),
             Reply::Accept | Reply::Promise { .. } | Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => None,
         }
     }
@@ -265,23 +270,23 @@ impl<V: Value> Held<V> {
     }
 }
 
-impl<V: Value> Round<Held<V>> {
+impl<V: Value> Round<ReadReply<V>> {
     pub(super) fn newest(&self) -> Option<&Accepted<V>> {
-        newest(self.answers().filter_map(|(_, held)| held.accepted.as_ref()))
+        newest(self.replies().filter_map(|(_, held)| held.accepted.as_ref()))
     }
 
-    /// Does a quorum hold the value accepted under `ballot` (zero: nothing)?
+    /// Whether a quorum holds the value that was accepted under `ballot`, or no value if `ballot` is zero.
     pub(super) fn agrees_on(&self, sets: &ReplicaSets, ballot: Stamp) -> bool {
         self.verdict(sets, 0, |held| held.ballot() == ballot) == Verdict::Reached
     }
 }
 
-/// The newest of several values.
+/// The value with the highest ballot, preferring a copy that includes its inline body.
 pub(super) fn newest<'a, V: Value>(rows: impl Iterator<Item = &'a Accepted<V>>) -> Option<&'a Accepted<V>> {
     rows.max_by_key(|accepted| (accepted.ballot, accepted.content.is_whole()))
 }
 
-/// One less than a quorum for the rules that lack `flaw`.
-pub(super) fn short<R: Rules>(flaw: crate::flaw::Flaw) -> usize {
+/// The number of votes by which a quorum is reduced: one if the rules have `flaw`, and otherwise zero.
+pub(super) fn quorum_shortfall<R: Rules>(flaw: crate::flaw::Flaw) -> usize {
     usize::from(R::lacks(flaw))
 }

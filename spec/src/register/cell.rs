@@ -9,34 +9,36 @@ use super::message::{Fetch, Reply, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::stamp::Stamp;
 
-/// What a register may hold. The protocol never looks inside.
+/// A value that a register can hold. It is opaque to the protocol.
 pub trait Value: Clone + Debug + PartialEq + Eq + PartialOrd + Ord + Hash {
-    /// The same value without its inline body. Values under one operation id have equal heads only if they are equal.
+    /// The value's *head*: a copy without its inline body. Two values with the same operation ID have equal heads only
+    /// if they are equal.
     fn head(&self) -> Self;
-    /// The same of a value that is not needed any more.
+    /// Like [`head`](Self::head), but consumes the value.
     #[must_use]
     fn into_head(self) -> Self {
         self.head()
     }
-    /// Is the inline body there (or was there none to begin with)?
+    /// Whether the value is complete: it includes its inline body, or has none.
     fn is_whole(&self) -> bool;
-    /// Is it one that only unconditional writes make, whose stamps say more than their order (a gate)? A new owner takes
-    /// the newest of those as it is, for settling it would change its stamp.
+    /// Whether the value's stamp has a meaning beyond its order, as for a gate or a fence. Only unconditional writes
+    /// create such values. A new owner copies the newest one unchanged, because settling would change its stamp.
     fn keeps_stamp(&self) -> bool {
         false
     }
 }
 
-/// The S3 operation that made a value. It stays when the value is accepted again under a higher ballot.
+/// The ID of the S3 operation that wrote a value. It is preserved when the value is accepted again under a higher
+/// ballot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId(pub [u8; 16]);
 
-/// A live value, or the mark that one was deleted.
+/// A live value or a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Content<V> {
-    /// Something is there.
+    /// A live value.
     Value(V),
-    /// Nothing is there, and that is newer than what was.
+    /// The record of a delete, which supersedes older values.
     Tombstone,
 }
 
@@ -45,10 +47,11 @@ pub enum Content<V> {
 pub struct Accepted<V> {
     /// The newest ballot under which this replica accepted it.
     pub ballot: Stamp,
-    /// The operation that made it.
+    /// The operation that wrote the value.
     pub op: OpId,
-    /// It replaced nothing newer than this: for values of conditional writes, the ballot of the value that the condition was
-    /// judged on; for others that were settled, the ballot that they had before. Nothing: nothing newer than its own ballot.
+    /// An upper bound on the ballots of the values that this one replaced. For a conditional write, it is the ballot of
+    /// the value on which the condition was evaluated. For any other value that was settled, it is the value's original
+    /// ballot. `None` means that the bound is `ballot`.
     pub base: Option<Stamp>,
     /// The value.
     pub content: Content<V>,
@@ -57,27 +60,27 @@ pub struct Accepted<V> {
 /// The durable state of one row at one replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cell<V> {
-    /// Everything below is refused.
+    /// The replica rejects every stamp below this one.
     pub promised: Stamp,
-    /// What is held.
+    /// The accepted value, if any.
     pub accepted: Option<Accepted<V>>,
 }
 
-/// A reply, and the row as it must be durable before the reply leaves.
+/// A reply, and the change to the row that must be durable before the reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Served<V> {
     /// The reply.
     pub reply: Reply<V>,
-    /// The changed row; nothing if it stays as it is.
+    /// The new state of the row; `None` if it is unchanged.
     pub changed: Option<Cell<V>>,
 }
 
-/// What came of copying a settled value into a row.
+/// The result of copying a settled value into a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Copied<V> {
-    /// The row holds it already, or something newer.
+    /// The row already holds this value or a newer one.
     Held,
-    /// This is the row now; it must be durable before anything relies on it.
+    /// The new state of the row, which must be durable before anything relies on it.
     Taken(Cell<V>),
     /// The row has promised this ballot, which is above the value. Nothing was changed.
     Promised(Stamp),
@@ -93,7 +96,7 @@ impl<V> Default for Cell<V> {
 }
 
 impl<V: Value> Content<V> {
-    /// The live value.
+    /// The live value; `None` for a tombstone.
     pub fn live(&self) -> Option<&V> {
         match self {
             Content::Value(value) => Some(value),
@@ -101,14 +104,14 @@ impl<V: Value> Content<V> {
         }
     }
 
-    /// Is the inline body there?
+    /// Whether no inline body is missing.
     pub fn is_whole(&self) -> bool {
         self.live().is_none_or(Value::is_whole)
     }
 }
 
 impl<V: Value> Accepted<V> {
-    /// The same without the inline body.
+    /// A copy without the inline body.
     pub fn head(&self) -> Self {
         let content = match &self.content {
             Content::Value(value) => Content::Value(value.head()),
@@ -120,7 +123,7 @@ impl<V: Value> Accepted<V> {
         }
     }
 
-    /// The same of what is not needed any more.
+    /// Like [`head`](Self::head), but consumes the value.
     #[must_use]
     pub fn into_head(self) -> Self {
         let content = match self.content {
@@ -137,22 +140,23 @@ impl<V: Value> Accepted<V> {
 }
 
 impl<V: Value> Cell<V> {
-    /// The ballot of what is held; zero for nothing.
+    /// The ballot of the accepted value; zero if there is none.
     pub fn ballot(&self) -> Stamp {
         self.accepted.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot)
     }
 
-    /// Is there a promise above what is held? The coordinator that got it may yet propose something, or is dead.
+    /// Whether the row has a promise above its value. The coordinator that obtained it may still propose a value, or
+    /// may have failed.
     pub fn is_outbid(&self) -> bool {
         self.promised > self.ballot()
     }
 
-    /// Answers one request. The caller makes `changed` durable before the reply leaves, and the reply may not leave
-    /// before everything it tells of is durable.
+    /// Serves one request. The caller must not send the reply until `changed`, and all state that the reply reports, is
+    /// durable.
     ///
-    /// `floor` is the partition's: below it lie tombstones that every replica was known to hold and that were then
-    /// forgotten; a row that is not here may have been newer than a request from below the floor. A read does not look
-    /// at it.
+    /// `floor` is the partition's [purge watermark](crate::tombstone). Tombstones at or below it may have been purged
+    /// after every replica held them, so a missing row may be newer than a request whose stamp is not above the floor.
+    /// Reads ignore the floor.
     pub fn serve<R: Rules>(&self, floor: Stamp, request: &Request<V>) -> Served<V> {
         match request {
             Request::Read(fetch) => self.unchanged(Reply::Row {
@@ -160,22 +164,22 @@ impl<V: Value> Cell<V> {
             }),
             Request::Write(new) => {
                 let promise_kept = new.ballot > self.promised || R::lacks(Flaw::WriteIgnoresPromise);
-                self.take::<R>(floor, new, promise_kept)
+                self.accept::<R>(floor, new, promise_kept)
             }
             Request::WriteBack(new) => {
                 let promise_kept = new.ballot >= self.promised || R::lacks(Flaw::WriteBackIgnoresPromise);
-                self.take::<R>(floor, new, promise_kept)
+                self.accept::<R>(floor, new, promise_kept)
             }
             Request::Accept(new) => {
                 let promise_kept = new.ballot >= self.promised || R::lacks(Flaw::AcceptIgnoresPromise);
-                self.take::<R>(floor, new, promise_kept)
+                self.accept::<R>(floor, new, promise_kept)
             }
             Request::Prepare { ballot, .. } => self.promise::<R>(floor, *ballot),
         }
     }
 
-    /// Takes a value that a majority of every older layout holds with no promise above it. Floors and gates are not
-    /// asked: it was let in once.
+    /// Stores a value that a majority of every older layout holds without a promise above it. The purge watermark and
+    /// the gate are not checked, because the value passed them when it was first accepted.
     pub fn copy<R: Rules>(&self, held: &Accepted<V>) -> Copied<V> {
         if self.ballot() < held.ballot && held.ballot < self.promised && !R::lacks(Flaw::SyncJoins) {
             return Copied::Promised(self.promised);
@@ -183,7 +187,8 @@ impl<V: Value> Cell<V> {
         self.merge(held)
     }
 
-    /// The same in a [frozen](crate::shard::Fence::is_frozen) shard, where no operation that holds a promise can complete.
+    /// Like [`copy`](Self::copy), but ignores promises. It is for a [frozen](crate::shard::Fence::is_frozen) shard, in
+    /// which no operation that holds a promise can complete.
     pub fn merge(&self, held: &Accepted<V>) -> Copied<V> {
         if held.ballot <= self.ballot() {
             return Copied::Held;
@@ -194,18 +199,19 @@ impl<V: Value> Cell<V> {
         })
     }
 
-    /// What this replica cannot be brought behind: the ballot that it holds, or the floor where it holds nothing.
+    /// The stamp that a new value must exceed, apart from promises: the ballot of the accepted value, or `floor` if
+    /// there is none.
     pub fn reports(&self, floor: Stamp) -> Stamp {
         self.accepted.as_ref().map_or(floor, |held| held.ballot)
     }
 
-    fn take<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, promise_kept: bool) -> Served<V> {
+    fn accept<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, promise_kept: bool) -> Served<V> {
         let repeated = |held: &Accepted<V>| held.ballot == new.ballot && held.op == new.op;
         if self.accepted.as_ref().is_some_and(repeated) {
             return self.unchanged(Reply::Accept);
         }
         let newer = new.ballot > self.ballot() || R::lacks(Flaw::GoesBack);
-        if !promise_kept || !newer || self.is_below::<R>(floor, new.ballot) {
+        if !promise_kept || !newer || self.is_below_floor::<R>(floor, new.ballot) {
             return self.unchanged(Reply::Nack {
                 seen: self.newest(floor),
             });
@@ -226,7 +232,7 @@ impl<V: Value> Cell<V> {
     }
 
     fn promise<R: Rules>(&self, floor: Stamp, ballot: Stamp) -> Served<V> {
-        if ballot <= self.promised || ballot <= self.ballot() || self.is_below::<R>(floor, ballot) {
+        if ballot <= self.promised || ballot <= self.ballot() || self.is_below_floor::<R>(floor, ballot) {
             return self.unchanged(Reply::Nack {
                 seen: self.newest(floor),
             });
@@ -244,7 +250,7 @@ impl<V: Value> Cell<V> {
         }
     }
 
-    fn is_below<R: Rules>(&self, floor: Stamp, stamp: Stamp) -> bool {
+    fn is_below_floor<R: Rules>(&self, floor: Stamp, stamp: Stamp) -> bool {
         self.accepted.is_none() && stamp <= floor && !R::lacks(Flaw::FloorUnchecked)
     }
 

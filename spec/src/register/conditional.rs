@@ -15,39 +15,41 @@ use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{Ask, Attempt, Audience, Held, Promised, Round, Step, Taken, short};
+use super::attempt::{
+    AcceptReply, Attempt, Audience, PrepareReply, ReadReply, Round, RoundRequest, Step, quorum_shortfall,
+};
 use super::cell::{Accepted, Content, OpId, Value};
 use super::message::{Fetch, Purpose, Reply, Request};
-use super::settle::{forgotten, settled};
+use super::settle::{purged_ballot_bound, value_to_settle};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
 use crate::stamp::Stamp;
 
-/// What a conditional operation makes of the value it finds.
+/// The result of evaluating a condition on the current value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision<V> {
-    /// The condition holds; this takes the value's place.
+    /// The condition holds, and this content replaces the value.
     Write(Content<V>),
     /// The condition does not hold.
     Refuse,
 }
 
-/// A condition and the change it guards. Must give the same answer for the same value, with or without inline body.
+/// A condition and the change that it guards. The decision must be the same for a value and for its head.
 pub trait Change<V> {
-    /// Judges `current`; nothing means that the register was never written.
+    /// Evaluates the condition on `current`, which is `None` if the row is absent.
     fn decide(&self, current: Option<&Accepted<V>>) -> Decision<V>;
 }
 
-/// How a conditional write ended.
+/// The result of a conditional write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConditionalOutcome<V> {
-    /// The condition held and this is on a majority.
+    /// The condition held, and this new value is on a majority.
     Written(Accepted<V>),
-    /// The condition failed on this, which is on a majority. Nothing was written.
+    /// The condition failed on this value, which is on a majority. Nothing was written.
     Refused(Option<Accepted<V>>),
     /// The bucket's gate is closed at too many replicas. A minority may hold the value.
     Gated,
-    /// It may have taken effect, may yet, or never will.
+    /// The write may have taken effect, may take effect later, or may never do so.
     Unknown,
     /// Nothing was proposed in time, and nothing will be.
     Unreached,
@@ -72,30 +74,31 @@ pub struct Conditional<V, C, R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Phase<V> {
-    /// Somebody competes: see first whether the condition still holds, without disturbing them.
-    Looking(Round<Held<V>>),
-    /// Asking for promises.
-    Preparing(Round<Promised<V>>),
+    /// After contention: reading the row to check whether the condition still holds, without preempting other ballots.
+    Rechecking(Round<ReadReply<V>>),
+    /// Collecting promises.
+    Preparing(Round<PrepareReply<V>>),
     /// Proposing the new value.
-    Proposing(Accepted<V>, Round<Taken>),
-    /// The condition failed: bringing the value it failed on to a majority.
-    Settling(Accepted<V>, Round<Taken>),
+    Proposing(Accepted<V>, Round<AcceptReply>),
+    /// The condition failed, and the value on which it failed is being written to a majority.
+    Settling(Accepted<V>, Round<AcceptReply>),
 }
 
-/// What a coordinator that proposed before makes of the newest value among the promises.
+/// The relation between the newest value among the promises and this operation's earlier proposals.
 enum Lineage {
-    /// It is its own proposal.
+    /// The value is this operation's own proposal.
     Own,
-    /// Somebody may have read the proposal and replaced it.
+    /// Another operation may have read the proposal and replaced it.
     Replaced,
-    /// The proposal is in nobody's past.
+    /// No value is based on the proposal, or there was no proposal.
     Void,
 }
 
 type ConditionalStep<V> = Step<V, ConditionalOutcome<V>>;
 
 impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
-    /// The operation `op`. No stamp later than `until` (microseconds) may carry its value.
+    /// Creates the conditional write `op`. It never proposes its value under a stamp later than `until`, in
+    /// microseconds.
     pub fn new(sets: ReplicaSets, op: OpId, change: C, until: u64) -> Self {
         let phase = Phase::Preparing(Round::numbered(0));
         Conditional {
@@ -112,21 +115,21 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
     }
 
-    /// The operation.
+    /// The operation ID.
     pub fn op(&self) -> OpId {
         self.op
     }
 
-    fn look(&mut self) -> ConditionalStep<V> {
+    fn recheck(&mut self) -> ConditionalStep<V> {
         self.rounds += 1;
-        self.phase = Phase::Looking(Round::numbered(self.rounds));
-        self.ask(Request::Read(Fetch::Head))
+        self.phase = Phase::Rechecking(Round::numbered(self.rounds));
+        self.send(Request::Read(Fetch::Head))
     }
 
     fn prepare(&mut self) -> ConditionalStep<V> {
         self.rounds += 1;
         self.phase = Phase::Preparing(Round::numbered(self.rounds));
-        self.ask(Request::Prepare {
+        self.send(Request::Prepare {
             ballot: self.ballot,
             purpose: Purpose::Propose,
         })
@@ -139,26 +142,26 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         self.first = self.first.or(Some(self.ballot));
         self.rounds += 1;
         self.phase = Phase::Proposing(value.clone(), Round::numbered(self.rounds));
-        self.ask(Request::Accept(value))
+        self.send(Request::Accept(value))
     }
 
     fn settle(&mut self, current: Option<&Accepted<V>>, floor: Stamp) -> ConditionalStep<V> {
-        let value = settled::<V, R>(current, floor, self.ballot);
+        let value = value_to_settle::<V, R>(current, floor, self.ballot);
         self.rounds += 1;
         self.phase = Phase::Settling(value.clone(), Round::numbered(self.rounds));
-        self.ask(Request::Accept(value))
+        self.send(Request::Accept(value))
     }
 
-    fn ask(&self, request: Request<V>) -> ConditionalStep<V> {
-        Step::Ask(Ask {
+    fn send(&self, request: Request<V>) -> ConditionalStep<V> {
+        Step::Ask(RoundRequest {
             round: self.rounds,
             audience: Audience::All,
             request,
         })
     }
 
-    fn on_held(&mut self, from: NodeId, held: Held<V>) -> ConditionalStep<V> {
-        let Phase::Looking(round) = &mut self.phase else {
+    fn on_read_reply(&mut self, from: NodeId, held: ReadReply<V>) -> ConditionalStep<V> {
+        let Phase::Rechecking(round) = &mut self.phase else {
             return Step::Wait;
         };
         round.insert(from, held);
@@ -174,17 +177,21 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         self.prepare()
     }
 
-    fn on_promise(&mut self, from: NodeId, promised: Promised<V>) -> ConditionalStep<V> {
+    fn on_promise(&mut self, from: NodeId, promised: PrepareReply<V>) -> ConditionalStep<V> {
         let Phase::Preparing(round) = &mut self.phase else {
             return Step::Wait;
         };
         round.insert(from, promised);
-        match round.verdict(&self.sets, short::<R>(Flaw::PrepareBelowQuorum), Promised::is_yes) {
+        match round.verdict(
+            &self.sets,
+            quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
+            PrepareReply::is_yes,
+        ) {
             Verdict::Reached => {
                 let floor = round.floor();
                 let current = round.newest().cloned();
                 let on_majority = round.agrees_on(&self.sets, current.as_ref().map_or(Stamp::ZERO, |held| held.ballot));
-                self.judge(current, floor, on_majority)
+                self.evaluate(current, floor, on_majority)
             }
             Verdict::Pending => Step::Wait,
             Verdict::Impossible => Step::Again {
@@ -193,14 +200,14 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
     }
 
-    fn judge(&mut self, current: Option<Accepted<V>>, floor: Stamp, on_majority: bool) -> ConditionalStep<V> {
+    fn evaluate(&mut self, current: Option<Accepted<V>>, floor: Stamp, on_majority: bool) -> ConditionalStep<V> {
         let is_settled = on_majority && self.first.is_none() && !self.settles_refusals;
         match (self.lineage(current.as_ref(), floor), current) {
             (Lineage::Own, Some(own)) => self.propose(own.under(self.ballot)),
             (Lineage::Replaced, _) => Step::Done(ConditionalOutcome::Unknown),
             (Lineage::Own | Lineage::Void, current) => match self.change.decide(current.as_ref()) {
                 Decision::Write(content) => {
-                    let base = Some(current.map_or_else(|| forgotten::<R>(floor), |held| held.ballot));
+                    let base = Some(current.map_or_else(|| purged_ballot_bound::<R>(floor), |held| held.ballot));
                     self.propose(Accepted {
                         ballot: self.ballot,
                         op: self.op,
@@ -208,7 +215,8 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
                         content,
                     })
                 }
-                // Without an own proposal about, a value on a majority needs no settling.
+                // A value on a majority needs no settling, unless an earlier proposal of this operation could still
+                // take effect.
                 Decision::Refuse if is_settled || R::lacks(Flaw::RefusesUnsettled) => {
                     Step::Done(ConditionalOutcome::Refused(current))
                 }
@@ -219,7 +227,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
 
     fn lineage(&self, current: Option<&Accepted<V>>, floor: Stamp) -> Lineage {
         let Some(current) = current else {
-            return self.forgotten(floor);
+            return self.lineage_of_absent_row(floor);
         };
         if R::lacks(Flaw::ForgetsOwnProposal) {
             return Lineage::Void;
@@ -239,26 +247,27 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
     }
 
-    /// Nothing is there: was it never, or was a tombstone forgotten that replaced the own proposal, or was it?
-    fn forgotten(&self, floor: Stamp) -> Lineage {
+    /// The lineage of an absent row. If the purge watermark has reached the first proposal, the row may have held a
+    /// tombstone that replaced the proposal, or that was the proposal itself.
+    fn lineage_of_absent_row(&self, floor: Stamp) -> Lineage {
         match self.first {
             Some(first) if floor >= first && !R::lacks(Flaw::ForgottenTakenForNever) => Lineage::Replaced,
             Some(_) | None => Lineage::Void,
         }
     }
 
-    fn on_taken(&mut self, from: NodeId, taken: Taken) -> ConditionalStep<V> {
+    fn on_accept_reply(&mut self, from: NodeId, vote: AcceptReply) -> ConditionalStep<V> {
         let (Phase::Proposing(value, round) | Phase::Settling(value, round)) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, taken);
-        match round.verdict(&self.sets, 0, Taken::is_yes) {
+        round.insert(from, vote);
+        match round.verdict(&self.sets, 0, AcceptReply::is_yes) {
             Verdict::Reached => {
                 let value = value.clone();
                 Step::Done(self.finished(value))
             }
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible if round.has_gate() => Step::Done(ConditionalOutcome::Gated),
+            Verdict::Impossible if round.is_gated() => Step::Done(ConditionalOutcome::Gated),
             Verdict::Impossible => Step::Again {
                 above: round.newest_nack().unwrap_or(self.ballot),
             },
@@ -268,13 +277,13 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     fn finished(&self, value: Accepted<V>) -> ConditionalOutcome<V> {
         match self.phase {
             Phase::Settling(..) => ConditionalOutcome::Refused(Some(value)),
-            Phase::Looking(_) | Phase::Preparing(_) | Phase::Proposing(..) => ConditionalOutcome::Written(value),
+            Phase::Rechecking(_) | Phase::Preparing(_) | Phase::Proposing(..) => ConditionalOutcome::Written(value),
         }
     }
 
     fn newest_nack(&self) -> Option<Stamp> {
         match &self.phase {
-            Phase::Looking(_) => None,
+            Phase::Rechecking(_) => None,
             Phase::Preparing(round) => round.newest_nack(),
             Phase::Proposing(_, round) | Phase::Settling(_, round) => round.newest_nack(),
         }
@@ -292,7 +301,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
     fn again(&mut self, stamp: Stamp) -> ConditionalStep<V> {
         self.ballot = stamp;
         if self.first.is_none() {
-            self.look()
+            self.recheck()
         } else {
             self.prepare()
         }
@@ -303,10 +312,12 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
             return Step::Wait;
         }
         match &self.phase {
-            Phase::Looking(_) => Held::of(reply).map_or(Step::Wait, |held| self.on_held(from, held)),
-            Phase::Preparing(_) => Promised::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised)),
+            Phase::Rechecking(_) => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_read_reply(from, held)),
+            Phase::Preparing(_) => {
+                PrepareReply::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised))
+            }
             Phase::Proposing(..) | Phase::Settling(..) => {
-                Taken::of(&reply).map_or(Step::Wait, |taken| self.on_taken(from, taken))
+                AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
             }
         }
     }
@@ -319,7 +330,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
         self.sets = sets;
         match &self.phase {
             Phase::Proposing(value, _) if R::lacks(Flaw::ProposalKeptAcrossViews) => self.propose(value.clone()),
-            Phase::Looking(_) | Phase::Preparing(_) | Phase::Proposing(..) | Phase::Settling(..) => {
+            Phase::Rechecking(_) | Phase::Preparing(_) | Phase::Proposing(..) | Phase::Settling(..) => {
                 Step::Again { above: self.ballot }
             }
         }

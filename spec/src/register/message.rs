@@ -5,68 +5,69 @@ use serde::{Deserialize, Serialize};
 use super::cell::Accepted;
 use crate::stamp::Stamp;
 
-/// How much of a row's value is asked for.
+/// The part of a row's value that a read requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Fetch {
     /// Everything but the inline body.
     Head,
-    /// Everything. A driver may ask some replicas for the head only; attempts cope with either.
+    /// The complete value. A driver may request only the head from some replicas; attempts handle both kinds of reply.
     Full,
 }
 
-/// Why a ballot is prepared.
+/// The reason for preparing a ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Purpose {
-    /// To propose a new value. A replica may refuse a stamp that is too far ahead of its clock.
+    /// To propose a new value. A replica may reject a stamp that is too far ahead of its clock.
     Propose,
-    /// To accept the value again that is there already. Never refused for its distance from the clock.
+    /// To have the existing value accepted again. The limit on clock skew does not apply.
     Settle,
 }
 
 /// A request about one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Request<V> {
-    /// What do you hold?
+    /// Return the accepted value.
     Read(Fetch),
-    /// Accept this new value, unless you hold or promised something newer.
+    /// Accept this new value, unless the row has accepted or promised a newer ballot.
     Write(Accepted<V>),
-    /// Accept this value that another replica holds, unless you hold or promised something newer.
+    /// Accept this value from another replica, unless the row has accepted or promised a newer ballot.
     WriteBack(Accepted<V>),
-    /// Promise to refuse everything below this ballot, and tell what you hold.
+    /// Promise to reject every stamp below this ballot, and return the accepted value (Paxos phase 1).
     Prepare {
         /// The ballot.
         ballot: Stamp,
-        /// Why.
+        /// The reason for preparing it.
         purpose: Purpose,
     },
-    /// Accept this value under a ballot that a majority promised.
+    /// Accept this value under a ballot that a majority has promised (Paxos phase 2).
     Accept(Accepted<V>),
 }
 
-/// A replica's reply about one row. Everything that it says is durable when it is sent.
+/// A replica's reply about one row. All state that it reports is durable when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reply<V> {
-    /// To `Read`: what is held. No floor comes with it, for no reader asks about one.
+    /// The reply to `Read`. It omits the purge watermark, because reads do not depend on it.
     Row {
-        /// The value held, if any.
+        /// The accepted value, if any.
         accepted: Option<Accepted<V>>,
     },
-    /// To `Write`, `WriteBack` and `Accept`: it is held.
+    /// The reply to `Write`, `WriteBack` and `Accept` if the row now holds the value.
     Accept,
-    /// To `Prepare`: promised; this is what was held.
+    /// The reply to `Prepare` if the replica has made the promise.
     Promise {
-        /// The value held, if any.
+        /// The accepted value, if any.
         accepted: Option<Accepted<V>>,
-        /// No tombstone above it was forgotten.
+        /// The partition's purge watermark: no tombstone above it has been purged.
         floor: Stamp,
     },
-    /// Refused: something at least as new is held, promised or forgotten. Nothing was changed.
+    /// Rejected, because the replica has accepted, promised or purged a ballot that is at least as high. Nothing was
+    /// changed.
     Nack {
-        /// The newest stamp that stands in the way.
+        /// The highest such ballot, which a retry must exceed.
         seen: Stamp,
     },
-    /// Refused: the bucket's gate is closed. Nothing was changed.
+    /// Rejected by the bucket's gate. Nothing was changed.
     Gated,
-    /// Refused: the stamp is too far ahead of this replica's clock. Nothing was changed.
+    /// Rejected, because the stamp is too far ahead of the replica's clock. Nothing was changed.
     TooFarAhead,
 }

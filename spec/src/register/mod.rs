@@ -21,13 +21,17 @@ mod read;
 mod settle;
 mod write;
 
-pub use attempt::{Ask, Attempt, Audience, Input, Step};
+pub use attempt::{Attempt, Audience, Input, RoundRequest, Step};
 pub use cell::{Accepted, Cell, Content, Copied, OpId, Served, Value};
 pub use conditional::{Change, Conditional, ConditionalOutcome, Decision};
 pub use message::{Fetch, Purpose, Reply, Request};
 pub use read::{Read, ReadOutcome};
 pub use settle::{Settle, SettleOutcome};
 pub use write::{Write, WriteMode, WriteOutcome};
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::RoundRequest as Ask;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -13,7 +13,7 @@ use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{Ask, Attempt, Audience, Held, Round, Step, Taken, short};
+use super::attempt::{AcceptReply, Attempt, Audience, ReadReply, Round, RoundRequest, Step, quorum_shortfall};
 use super::cell::{Accepted, Value};
 use super::message::{Fetch, Reply, Request};
 use super::settle::{Settle, SettleOutcome};
@@ -21,14 +21,14 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
 use crate::stamp::Stamp;
 
-/// How a read ended.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ReadOutcome<V> {
-    /// What the register holds; nothing if it was never written.
+    /// The register's value; `None` if the row is absent.
     Found(Option<Accepted<V>>),
-    /// The newest value is not on a majority and may not be brought there: the bucket's gate is closed.
+    /// The newest value is not on a majority, and cannot be written back because the bucket's gate is closed.
     Gated,
-    /// No majority answered in time.
+    /// No majority replied in time.
     Unreached,
 }
 
@@ -44,23 +44,23 @@ pub struct Read<V, R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Phase<V, R> {
-    /// Asking everybody.
-    Reading(Round<Held<V>>),
-    /// The newest value is known, its inline body is asked of one replica that has it.
+    /// Querying all replicas.
+    Reading(Round<ReadReply<V>>),
+    /// The newest value is known, and its inline body is being fetched from one replica that holds it.
     Fetching {
         newest: Accepted<V>,
         holders: Vec<NodeId>,
-        then: Then,
+        then: AfterFetch,
     },
-    /// Bringing the newest value to a majority.
-    WritingBack(Accepted<V>, Round<Taken>),
-    /// The same, against promises.
+    /// Writing the newest value back to a majority.
+    WritingBack(Accepted<V>, Round<AcceptReply>),
+    /// Settling the row, because the write-back was rejected.
     Settling(Settle<V, R>),
 }
 
-/// What happens once the whole value is here.
+/// The action to take once the complete value is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Then {
+enum AfterFetch {
     Return,
     WriteBack,
 }
@@ -68,7 +68,7 @@ enum Then {
 type ReadStep<V> = Step<V, ReadOutcome<V>>;
 
 impl<V: Value, R: Rules> Read<V, R> {
-    /// A read of the head or the whole of one row.
+    /// Creates a read of one row's head or complete value.
     pub fn new(sets: ReplicaSets, fetch: Fetch) -> Self {
         Read {
             fetch,
@@ -82,66 +82,67 @@ impl<V: Value, R: Rules> Read<V, R> {
     fn read(&mut self) -> ReadStep<V> {
         self.rounds += 1;
         self.phase = Phase::Reading(Round::numbered(self.rounds));
-        self.ask(Audience::All, Request::Read(self.fetch))
+        self.send(Audience::All, Request::Read(self.fetch))
     }
 
-    fn ask(&self, audience: Audience, request: Request<V>) -> ReadStep<V> {
-        Step::Ask(Ask {
+    fn send(&self, audience: Audience, request: Request<V>) -> ReadStep<V> {
+        Step::Ask(RoundRequest {
             round: self.rounds,
             audience,
             request,
         })
     }
 
-    fn on_held(&mut self, from: NodeId, held: Held<V>) -> ReadStep<V> {
+    fn on_read_reply(&mut self, from: NodeId, held: ReadReply<V>) -> ReadStep<V> {
         let Phase::Reading(round) = &mut self.phase else {
             return Step::Wait;
         };
         round.insert(from, held);
-        if round.verdict(&self.sets, short::<R>(Flaw::ReadBelowQuorum), |_| true) != Verdict::Reached {
+        if round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::ReadBelowQuorum), |_| true) != Verdict::Reached {
             return Step::Wait;
         }
         let Some(newest) = round.newest().cloned() else {
             return Step::Done(ReadOutcome::Found(None));
         };
-        // A floor is not asked about: what a majority holds now was not deleted before this read began, for that would have
-        // been seen by one of them, as a tombstone or, where that is forgotten, as a floor that takes nothing older in. And
-        // where a write-back is refused by a floor, the row is settled.
+        // Purge watermarks need not be checked. If a value had been deleted before this read started, one replica of
+        // any majority would hold the tombstone, or would have purged it and rejected older values since. If a
+        // watermark rejects the write-back, the row is settled.
         let on_majority = round.agrees_on(&self.sets, newest.ballot);
         let then = if on_majority || R::lacks(Flaw::NoWriteBack) {
-            Then::Return
+            AfterFetch::Return
         } else {
-            Then::WriteBack
+            AfterFetch::WriteBack
         };
         self.with_newest(newest, then)
     }
 
-    fn with_newest(&mut self, newest: Accepted<V>, then: Then) -> ReadStep<V> {
+    fn with_newest(&mut self, newest: Accepted<V>, then: AfterFetch) -> ReadStep<V> {
         let is_whole = newest.content.is_whole() || R::lacks(Flaw::HeadTakenForWhole);
         match then {
-            Then::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.head()))),
-            Then::Return if is_whole => Step::Done(ReadOutcome::Found(Some(newest))),
-            Then::WriteBack if is_whole => self.write_back(newest),
-            Then::Return | Then::WriteBack => self.fetch_whole(newest, then),
+            AfterFetch::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.head()))),
+            AfterFetch::Return if is_whole => Step::Done(ReadOutcome::Found(Some(newest))),
+            AfterFetch::WriteBack if is_whole => self.write_back(newest),
+            AfterFetch::Return | AfterFetch::WriteBack => self.fetch_body(newest, then),
         }
     }
 
-    /// Asks one holder after the other under one round number, so that a slow one's answer still counts.
-    fn fetch_whole(&mut self, newest: Accepted<V>, then: Then) -> ReadStep<V> {
+    /// Requests the inline body from the next replica that holds the value. All these requests share one round number,
+    /// so that a late reply from an earlier replica is still used.
+    fn fetch_body(&mut self, newest: Accepted<V>, then: AfterFetch) -> ReadStep<V> {
         if !matches!(self.phase, Phase::Fetching { .. }) {
             self.rounds += 1;
         }
         let mut holders = self.holders(newest.ballot);
         let Some(holder) = holders.pop() else { return Step::Wait };
         self.phase = Phase::Fetching { newest, holders, then };
-        self.ask(Audience::One(holder), Request::Read(Fetch::Full))
+        self.send(Audience::One(holder), Request::Read(Fetch::Full))
     }
 
-    /// Those who hold the value of this ballot and were not asked for it yet.
+    /// The replicas that hold the value with this ballot, and from which it has not been requested yet.
     fn holders(&self, ballot: Stamp) -> Vec<NodeId> {
         match &self.phase {
             Phase::Reading(round) => round
-                .answers()
+                .replies()
                 .filter(|(_, held)| held.ballot() == ballot)
                 .map(|(node, _)| node)
                 .collect(),
@@ -150,13 +151,14 @@ impl<V: Value, R: Rules> Read<V, R> {
         }
     }
 
-    fn on_whole(&mut self, held: Held<V>) -> ReadStep<V> {
+    fn on_fetch_reply(&mut self, held: ReadReply<V>) -> ReadStep<V> {
         let Phase::Fetching { newest, then, .. } = &self.phase else {
             return Step::Wait;
         };
         let then = *then;
         match held.accepted {
-            // The operation alone does not tell: attempts of one SDK call share it and may differ in their content.
+            // Comparing operation IDs is not enough: the retries of one SDK call share an ID, but can differ in
+            // content.
             Some(whole) if whole.head().content == newest.head().content && whole.content.is_whole() => {
                 let whole = whole.under(newest.ballot);
                 self.with_newest(whole, then)
@@ -168,21 +170,25 @@ impl<V: Value, R: Rules> Read<V, R> {
     fn write_back(&mut self, value: Accepted<V>) -> ReadStep<V> {
         self.rounds += 1;
         self.phase = Phase::WritingBack(value.clone(), Round::numbered(self.rounds));
-        self.ask(Audience::All, Request::WriteBack(value))
+        self.send(Audience::All, Request::WriteBack(value))
     }
 
-    fn on_taken(&mut self, from: NodeId, taken: Taken) -> ReadStep<V> {
+    fn on_accept_reply(&mut self, from: NodeId, vote: AcceptReply) -> ReadStep<V> {
         let Phase::WritingBack(value, round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, taken);
-        match round.verdict(&self.sets, short::<R>(Flaw::WriteBackBelowQuorum), Taken::is_yes) {
+        round.insert(from, vote);
+        match round.verdict(
+            &self.sets,
+            quorum_shortfall::<R>(Flaw::WriteBackBelowQuorum),
+            AcceptReply::is_yes,
+        ) {
             Verdict::Reached => {
                 let value = value.clone();
-                self.with_newest(value, Then::Return)
+                self.with_newest(value, AfterFetch::Return)
             }
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible if round.has_gate() => Step::Done(ReadOutcome::Gated),
+            Verdict::Impossible if round.is_gated() => Step::Done(ReadOutcome::Gated),
             Verdict::Impossible => Step::Again {
                 above: round.newest_nack().unwrap_or(value.ballot),
             },
@@ -227,9 +233,11 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
             return Step::Wait;
         }
         match &self.phase {
-            Phase::Reading(_) => Held::of(reply).map_or(Step::Wait, |held| self.on_held(from, held)),
-            Phase::Fetching { .. } => Held::of(reply).map_or(Step::Wait, |held| self.on_whole(held)),
-            Phase::WritingBack(..) => Taken::of(&reply).map_or(Step::Wait, |taken| self.on_taken(from, taken)),
+            Phase::Reading(_) => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_read_reply(from, held)),
+            Phase::Fetching { .. } => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_fetch_reply(held)),
+            Phase::WritingBack(..) => {
+                AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
+            }
             Phase::Settling(_) => Step::Wait,
         }
     }
@@ -239,7 +247,7 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
             Phase::Reading(_) => Step::Wait,
             Phase::Fetching { newest, then, .. } => {
                 let (newest, then) = (newest.clone(), *then);
-                self.fetch_whole(newest, then)
+                self.fetch_body(newest, then)
             }
             Phase::WritingBack(_, round) => round.newest_nack().map_or(Step::Wait, |above| Step::Again { above }),
             Phase::Settling(settle) => Self::settling(settle.on_patience()),
@@ -252,7 +260,7 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
             Phase::Reading(round) if R::lacks(Flaw::AnswersKeptAcrossViews) => {
                 self.rounds += 1;
                 round.number = self.rounds;
-                self.ask(Audience::All, Request::Read(self.fetch))
+                self.send(Audience::All, Request::Read(self.fetch))
             }
             Phase::WritingBack(value, _) if R::lacks(Flaw::WriteBackFollowsMove) => {
                 let value = value.clone();

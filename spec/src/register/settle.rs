@@ -7,25 +7,25 @@ use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{Ask, Attempt, Audience, Promised, Round, Step, Taken, short};
+use super::attempt::{AcceptReply, Attempt, Audience, PrepareReply, Round, RoundRequest, Step, quorum_shortfall};
 use super::cell::{Accepted, Content, OpId, Value};
 use super::message::{Purpose, Reply, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
 use crate::stamp::Stamp;
 
-/// How settling ended.
+/// The result of settling a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettleOutcome<V> {
-    /// A majority accepted this under the ballot it carries.
+    /// A majority has accepted this value under the ballot that it carries.
     Settled(Accepted<V>),
     /// The value is live and the bucket's gate is closed.
     Gated,
-    /// No majority answered in time.
+    /// No majority replied in time.
     Unreached,
 }
 
-/// Settling one row.
+/// An attempt to settle one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Settle<V, R> {
     sets: ReplicaSets,
@@ -37,15 +37,19 @@ pub struct Settle<V, R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Phase<V> {
-    Preparing(Round<Promised<V>>),
-    Accepting(Accepted<V>, Round<Taken>),
+    Preparing(Round<PrepareReply<V>>),
+    Accepting(Accepted<V>, Round<AcceptReply>),
 }
 
-/// What is settled under `ballot` where promises tell of `newest`: itself, or a tombstone for nothing.
+/// The value to propose under `ballot`: `newest`, the newest value among the promises, or a tombstone if there is none.
 ///
-/// The new ballot does not make it newer than what was proposed meanwhile, which `base` tells: a conditional write that was
-/// overtaken by this alone has no rival.
-pub(super) fn settled<V: Value, R: Rules>(newest: Option<&Accepted<V>>, floor: Stamp, ballot: Stamp) -> Accepted<V> {
+/// `base` records that the value is older than its new ballot suggests. A conditional write that was preempted only by
+/// the settling can therefore determine that its proposal was not replaced, and retry.
+pub(super) fn value_to_settle<V: Value, R: Rules>(
+    newest: Option<&Accepted<V>>,
+    floor: Stamp,
+    ballot: Stamp,
+) -> Accepted<V> {
     let looks_new = R::lacks(Flaw::SettledLooksNew);
     let mut value = match newest {
         Some(held) => Accepted {
@@ -55,7 +59,7 @@ pub(super) fn settled<V: Value, R: Rules>(newest: Option<&Accepted<V>>, floor: S
         None => Accepted {
             ballot,
             op: OpId::default(),
-            base: (!looks_new).then(|| forgotten::<R>(floor)),
+            base: (!looks_new).then(|| purged_ballot_bound::<R>(floor)),
             content: Content::Tombstone,
         },
     };
@@ -65,8 +69,8 @@ pub(super) fn settled<V: Value, R: Rules>(newest: Option<&Accepted<V>>, floor: S
     value
 }
 
-/// The newest that may have been there where promises tell of nothing.
-pub(super) fn forgotten<R: Rules>(floor: Stamp) -> Stamp {
+/// An upper bound on the ballot of a tombstone that may have been purged, if the promises report no row.
+pub(super) fn purged_ballot_bound<R: Rules>(floor: Stamp) -> Stamp {
     if R::lacks(Flaw::BaseIgnoresFloor) {
         Stamp::ZERO
     } else {
@@ -75,7 +79,7 @@ pub(super) fn forgotten<R: Rules>(floor: Stamp) -> Stamp {
 }
 
 impl<V: Value, R: Rules> Settle<V, R> {
-    /// Rounds are numbered from `rounds` + 1, for it goes on where a read or a sync left off.
+    /// Creates an attempt whose rounds are numbered from `rounds` + 1, so that it can continue a read or a sync.
     pub fn new(sets: ReplicaSets, rounds: u32) -> Self {
         let phase = Phase::Preparing(Round::numbered(rounds));
         Settle {
@@ -87,7 +91,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
         }
     }
 
-    /// The number of its last round.
+    /// The number of the latest round.
     pub(crate) fn rounds(&self) -> u32 {
         self.rounds
     }
@@ -96,7 +100,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
         self.rounds += 1;
         self.ballot = ballot;
         self.phase = Phase::Preparing(Round::numbered(self.rounds));
-        self.ask(Request::Prepare {
+        self.send(Request::Prepare {
             ballot,
             purpose: Purpose::Settle,
         })
@@ -105,11 +109,11 @@ impl<V: Value, R: Rules> Settle<V, R> {
     fn accept(&mut self, value: Accepted<V>) -> Step<V, SettleOutcome<V>> {
         self.rounds += 1;
         self.phase = Phase::Accepting(value.clone(), Round::numbered(self.rounds));
-        self.ask(Request::Accept(value))
+        self.send(Request::Accept(value))
     }
 
-    fn ask(&self, request: Request<V>) -> Step<V, SettleOutcome<V>> {
-        Step::Ask(Ask {
+    fn send(&self, request: Request<V>) -> Step<V, SettleOutcome<V>> {
+        Step::Ask(RoundRequest {
             round: self.rounds,
             audience: Audience::All,
             request,
@@ -123,14 +127,18 @@ impl<V: Value, R: Rules> Settle<V, R> {
         }
     }
 
-    fn on_promise(&mut self, from: NodeId, promised: Promised<V>) -> Step<V, SettleOutcome<V>> {
+    fn on_promise(&mut self, from: NodeId, promised: PrepareReply<V>) -> Step<V, SettleOutcome<V>> {
         let Phase::Preparing(round) = &mut self.phase else {
             return Step::Wait;
         };
         round.insert(from, promised);
-        match round.verdict(&self.sets, short::<R>(Flaw::PrepareBelowQuorum), Promised::is_yes) {
+        match round.verdict(
+            &self.sets,
+            quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
+            PrepareReply::is_yes,
+        ) {
             Verdict::Reached => {
-                let value = settled::<V, R>(round.newest(), round.floor(), self.ballot);
+                let value = value_to_settle::<V, R>(round.newest(), round.floor(), self.ballot);
                 self.accept(value)
             }
             Verdict::Pending => Step::Wait,
@@ -140,15 +148,15 @@ impl<V: Value, R: Rules> Settle<V, R> {
         }
     }
 
-    fn on_taken(&mut self, from: NodeId, taken: Taken) -> Step<V, SettleOutcome<V>> {
+    fn on_accept_reply(&mut self, from: NodeId, vote: AcceptReply) -> Step<V, SettleOutcome<V>> {
         let Phase::Accepting(value, round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, taken);
-        match round.verdict(&self.sets, 0, Taken::is_yes) {
+        round.insert(from, vote);
+        match round.verdict(&self.sets, 0, AcceptReply::is_yes) {
             Verdict::Reached => Step::Done(SettleOutcome::Settled(value.clone())),
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible if round.has_gate() => Step::Done(SettleOutcome::Gated),
+            Verdict::Impossible if round.is_gated() => Step::Done(SettleOutcome::Gated),
             Verdict::Impossible => Step::Again {
                 above: round.newest_nack().unwrap_or(self.ballot),
             },
@@ -172,8 +180,10 @@ impl<V: Value, R: Rules> Attempt<V> for Settle<V, R> {
             return Step::Wait;
         }
         match &self.phase {
-            Phase::Preparing(_) => Promised::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised)),
-            Phase::Accepting(..) => Taken::of(&reply).map_or(Step::Wait, |taken| self.on_taken(from, taken)),
+            Phase::Preparing(_) => {
+                PrepareReply::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised))
+            }
+            Phase::Accepting(..) => AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote)),
         }
     }
 

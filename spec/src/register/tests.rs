@@ -1,4 +1,4 @@
-//! Scenarios of one register with real attempts and real cells, played by hand.
+//! Scripted scenarios on one register, with the real attempts and the real replica rule.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -45,7 +45,7 @@ fn op(id: u8) -> OpId {
     OpId([id; 16])
 }
 
-/// Three replicas; `up` of them can be reached.
+/// Three replicas of one row. The `up` argument of a method lists those that are reachable.
 struct Replicas(BTreeMap<NodeId, Cell<Text>>);
 
 impl Replicas {
@@ -66,10 +66,10 @@ impl Replicas {
         served.reply
     }
 
-    /// Runs an attempt to its end while only `up` answer; fresh stamps come from `times`.
+    /// Runs an attempt to completion while only the replicas in `up` reply. `times` supplies the fresh stamps.
     fn run<A: Attempt<Text>>(&mut self, attempt: &mut A, up: &[u64], times: &[u64]) -> A::Outcome {
         let mut times = times.iter().copied();
-        let mut fresh = move || stamp(times.next().expect("the scenario names enough stamps"));
+        let mut fresh = move || stamp(times.next().expect("the scenario supplies enough stamps"));
         let mut step = attempt.start(fresh());
         loop {
             step = match step {
@@ -130,7 +130,7 @@ fn a_write_that_reached_two_of_three_is_read_by_any_two() {
 }
 
 #[test]
-fn a_read_that_met_a_minority_value_leaves_it_on_a_majority() {
+fn read_writes_a_minority_value_back_to_a_majority() {
     let mut replicas = Replicas::new();
     assert_eq!(replicas.write(1, "a", &[1], &[10]), WriteOutcome::Unknown);
     assert_eq!(replicas.read(&[2, 3], &[0]), None);
@@ -139,7 +139,7 @@ fn a_read_that_met_a_minority_value_leaves_it_on_a_majority() {
 }
 
 #[test]
-fn a_late_clock_is_overcome_in_available_mode() {
+fn write_from_a_slow_clock_retries_in_available_mode() {
     let mut replicas = Replicas::new();
     replicas.write(1, "a", &[1, 2, 3], &[50]);
     assert_eq!(
@@ -150,7 +150,7 @@ fn a_late_clock_is_overcome_in_available_mode() {
 }
 
 #[test]
-fn of_two_creators_one_wins_and_the_other_is_refused() {
+fn second_conditional_create_fails_on_the_value_of_the_first() {
     let mut replicas = Replicas::new();
     assert!(matches!(
         replicas.create(1, "a", &[1, 2], &[10]),
@@ -176,24 +176,24 @@ fn a_promise_left_by_a_dead_coordinator_does_not_stop_a_read() {
 }
 
 #[test]
-fn an_own_proposal_is_found_again_and_not_judged_twice() {
+fn retry_that_finds_its_own_proposal_does_not_reevaluate_the_condition() {
     let mut replicas = Replicas::new();
     let mut attempt = Conditional::<_, _, Sound>::new(Replicas::sets(), op(1), IfAbsent(Text("a")), u64::MAX);
     replicas.propose_to_one(&mut attempt);
-    // A reader carries the proposal to replica 2 under a higher ballot; now the proposer is refused there.
+    // A reader writes the proposal back to replica 2, so the proposer finds its own value when it retries.
     assert_eq!(replicas.read(&[1, 2], &[0, 20]), Some("a"));
     let again = attempt.again(stamp(30));
-    let outcome = replicas.go_on(&mut attempt, again, &[1, 2, 3]);
+    let outcome = replicas.resume(&mut attempt, again, &[1, 2, 3]);
     assert!(
         matches!(outcome, Some(ConditionalOutcome::Written(held)) if held.op == op(1)),
-        "not judged on itself"
+        "the condition was evaluated on the operation's own proposal"
     );
 }
 
-/// A creator's proposal has reached one replica when somebody settles the row at the other two, above it. Nobody else created
-/// anything: the creator goes on, and is not told of a conflict.
+/// A conditional create has reached one replica when another coordinator settles the row on the other two, under a
+/// higher ballot. No other value was created, so the retry succeeds instead of reporting a conflict.
 #[test]
-fn what_was_settled_meanwhile_is_no_rival() {
+fn concurrent_settle_does_not_fail_a_conditional_write() {
     for is_deleted in [false, true] {
         let mut replicas = Replicas::new();
         if is_deleted {
@@ -208,13 +208,13 @@ fn what_was_settled_meanwhile_is_no_rival() {
         let settled = replicas.run(&mut settle, &[2, 3], &[20]);
         assert!(matches!(settled, SettleOutcome::Settled(_)));
         let again = attempt.again(stamp(30));
-        let outcome = replicas.go_on(&mut attempt, again, &[1, 2, 3]);
+        let outcome = replicas.resume(&mut attempt, again, &[1, 2, 3]);
         assert!(matches!(outcome, Some(ConditionalOutcome::Written(_))), "{outcome:?}");
     }
 }
 
 impl Replicas {
-    /// Begins a conditional write, two replicas promise, and one takes the value.
+    /// Starts a conditional write, for which two replicas make a promise and only one accepts the value.
     fn propose_to_one(&mut self, attempt: &mut Conditional<Text, IfAbsent, Sound>) {
         let mut step = attempt.start(stamp(10));
         for up in [[1, 2].as_slice(), &[1]] {
@@ -228,20 +228,20 @@ impl Replicas {
         assert_eq!(step, Step::Wait);
     }
 
-    fn go_on<A: Attempt<Text>>(
+    fn resume<A: Attempt<Text>>(
         &mut self,
         attempt: &mut A,
         mut step: Step<Text, A::Outcome>,
         up: &[u64],
     ) -> Option<A::Outcome> {
-        let mut asks: Vec<Ask<Text>> = Vec::new();
+        let mut requests: Vec<RoundRequest<Text>> = Vec::new();
         loop {
             match step {
                 Step::Done(outcome) => return Some(outcome),
                 Step::Wait | Step::Again { .. } => return None,
-                Step::Ask(ask) => asks.push(ask),
+                Step::Ask(ask) => requests.push(ask),
             }
-            let ask = asks.pop()?;
+            let ask = requests.pop()?;
             step = Step::Wait;
             for node in up.iter().map(|id| NodeId(*id)) {
                 if matches!(step, Step::Wait) {
@@ -261,7 +261,7 @@ fn other_sets() -> ReplicaSets {
 }
 
 #[test]
-fn a_write_whose_view_rises_asks_again_under_its_stamp_and_counts_nothing_from_before() {
+fn view_change_resends_a_write_under_its_stamp_and_discards_earlier_replies() {
     let content = Content::Value(Text("a"));
     let mut write = Write::<_, Sound>::new(WriteMode::Strict, Replicas::sets(), op(1), content, u64::MAX);
     let Step::Ask(first) = write.start(stamp(10)) else {
@@ -281,7 +281,7 @@ fn a_write_whose_view_rises_asks_again_under_its_stamp_and_counts_nothing_from_b
 }
 
 #[test]
-fn a_ballot_is_void_when_the_view_rises() {
+fn view_change_restarts_a_conditional_write_with_a_new_ballot() {
     let change = IfAbsent(Text("a"));
     let mut attempt = Conditional::<_, _, Sound>::new(Replicas::sets(), op(1), change, u64::MAX);
     attempt.start(stamp(10));

@@ -8,33 +8,33 @@ use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{Ask, Attempt, Audience, Round, Step, Taken, short};
+use super::attempt::{AcceptReply, Attempt, Audience, Round, RoundRequest, Step, quorum_shortfall};
 use super::cell::{Accepted, Content, OpId, Value};
 use super::message::{Reply, Request};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict};
 use crate::stamp::Stamp;
 
-/// What a write that met something newer does.
+/// The behaviour of a write that is rejected because of a newer ballot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WriteMode {
-    /// It tries again above what it met. Its value may then take effect several times, all inside the operation, as
-    /// with any client that retries.
+    /// Retry under a higher stamp. The value may then take effect several times during the operation, as it may with
+    /// any client that retries.
     #[default]
     Available,
-    /// It never gets a second stamp: its outcome is unknown.
+    /// Never retry under a second stamp, and report an unknown outcome.
     Strict,
 }
 
-/// How an unconditional write ended.
+/// The result of an unconditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum WriteOutcome {
-    /// On a majority of disks under this stamp.
+    /// The value is durable on a majority under this stamp.
     Written(Stamp),
     /// The bucket's gate is closed at too many replicas. A minority may hold the value.
     Gated,
-    /// It may take effect at any time, or never.
+    /// The write may take effect at any time, or never.
     Unknown,
 }
 
@@ -47,12 +47,12 @@ pub struct Write<V, R> {
     pub(crate) content: Content<V>,
     pub(crate) until: u64,
     ballot: Stamp,
-    round: Round<Taken>,
+    round: Round<AcceptReply>,
     rules: PhantomData<R>,
 }
 
 impl<V: Value, R: Rules> Write<V, R> {
-    /// A write of `content` that no stamp later than `until` (microseconds) may carry.
+    /// Creates a write of `content`. It never uses a stamp later than `until`, in microseconds.
     pub fn new(mode: WriteMode, sets: ReplicaSets, op: OpId, content: Content<V>, until: u64) -> Self {
         let round = Round::numbered(0);
         Write {
@@ -67,12 +67,12 @@ impl<V: Value, R: Rules> Write<V, R> {
         }
     }
 
-    fn ask(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
+    fn send_under(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
         if stamp.time > self.until && !R::lacks(Flaw::ProposedBeyondUntil) {
             return Step::Done(WriteOutcome::Unknown);
         }
         self.round
-            .next(|taken| R::lacks(Flaw::EarlierMajorityCounts) && taken.is_yes());
+            .next(|vote| R::lacks(Flaw::EarlierMajorityCounts) && vote.is_yes());
         self.ballot = stamp;
         self.send()
     }
@@ -84,7 +84,7 @@ impl<V: Value, R: Rules> Write<V, R> {
             base: None,
             content: self.content.clone(),
         };
-        Step::Ask(Ask {
+        Step::Ask(RoundRequest {
             round: self.round.number,
             audience: Audience::All,
             request: Request::Write(new),
@@ -92,14 +92,17 @@ impl<V: Value, R: Rules> Write<V, R> {
     }
 
     fn verdict(&self) -> Verdict {
-        self.round
-            .verdict(&self.sets, short::<R>(Flaw::WriteBelowQuorum), Taken::is_yes)
+        self.round.verdict(
+            &self.sets,
+            quorum_shortfall::<R>(Flaw::WriteBelowQuorum),
+            AcceptReply::is_yes,
+        )
     }
 
-    fn refused(&self) -> Step<V, WriteOutcome> {
+    fn on_rejected(&self) -> Step<V, WriteOutcome> {
         let retries = self.mode == WriteMode::Available || R::lacks(Flaw::StrictWriteRetries);
         match self.round.newest_nack() {
-            _ if self.round.has_gate() => Step::Done(WriteOutcome::Gated),
+            _ if self.round.is_gated() => Step::Done(WriteOutcome::Gated),
             Some(above) if retries => Step::Again { above },
             Some(_) | None => Step::Done(WriteOutcome::Unknown),
         }
@@ -110,25 +113,25 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
     type Outcome = WriteOutcome;
 
     fn start(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
-        self.ask(stamp)
+        self.send_under(stamp)
     }
 
     fn again(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
-        self.ask(stamp)
+        self.send_under(stamp)
     }
 
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> Step<V, WriteOutcome> {
         if round != self.round.number && !R::lacks(Flaw::EarlierMajorityCounts) {
             return Step::Wait;
         }
-        let Some(taken) = Taken::of(&reply) else {
+        let Some(vote) = AcceptReply::of(&reply) else {
             return Step::Wait;
         };
-        self.round.insert(from, taken);
+        self.round.insert(from, vote);
         match self.verdict() {
             Verdict::Reached => Step::Done(WriteOutcome::Written(self.ballot)),
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible => self.refused(),
+            Verdict::Impossible => self.on_rejected(),
         }
     }
 

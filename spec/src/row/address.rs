@@ -35,11 +35,11 @@ use super::object::{BlockName, VersionId};
 use crate::layout::{Layout, Partition};
 use crate::register::OpId;
 
-/// The identity of a bucket, drawn when it is created: a new bucket of an old name has another one.
+/// The ID of a bucket, chosen at random when it is created. A bucket that reuses a name has a different ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BucketId(pub [u8; 16]);
 
-/// The identity of a multipart upload.
+/// The ID of a multipart upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct UploadId(pub [u8; 16]);
 
@@ -49,10 +49,10 @@ pub type ObjectKey = [u8];
 /// A key within a placement.
 pub type RowKey = Vec<u8>;
 
-/// What a partition is chosen by.
+/// A group of rows that are stored in the same partition. Its hash selects that partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Placement {
-    /// Buckets, names, access keys and entries: one partition, so that each is one range.
+    /// Buckets, bucket names, access keys and entries. They share one partition, so that each table is a single range.
     System,
     /// One shard of a bucket's index.
     Index(BucketId, u16),
@@ -66,12 +66,12 @@ pub enum Placement {
     Items(BucketId, u16),
 }
 
-/// Where one row lives.
+/// The location of one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address {
-    /// What its partition is chosen by.
+    /// The placement, which selects the row's partition.
     pub placement: Placement,
-    /// Its key there.
+    /// The row's key within the placement.
     pub key: RowKey,
 }
 
@@ -97,7 +97,7 @@ impl Placement {
             // The shards of a bucket are consecutive, so they share a partition only if there are too few.
             Placement::Items(BucketId(bucket), shard) => {
                 let Partition(first) = layout.partition_of(&join(&[b"items", bucket]));
-                Partition(first.wrapping_add(*shard) % layout.lines())
+                Partition(first.wrapping_add(*shard) % layout.entry_count())
             }
         }
     }
@@ -136,7 +136,7 @@ impl Address {
         }
     }
 
-    /// How the keys of all entries of a kind begin.
+    /// The common key prefix of all entries of one kind.
     pub fn entries(kind: &str) -> RowKey {
         join(&[b"e", kind.as_bytes(), &[0]])
     }
@@ -167,14 +167,14 @@ impl Address {
 
     /// An upload's row, in the shard of its object.
     pub fn upload(bucket: BucketId, shards: u16, key: &ObjectKey, upload: UploadId) -> Self {
-        let sorted = join(&[b"u", &bucket.0, &ended(key), &upload.0]);
+        let sorted = join(&[b"u", &bucket.0, &terminate_key(key), &upload.0]);
         Address {
             placement: Placement::Index(bucket, shard_of(shards, key)),
             key: sorted,
         }
     }
 
-    /// Of an upload's row: the row of the object that it is to become, and the upload.
+    /// If this is the address of an upload, returns the address of the object that it will create, and the upload's ID.
     pub fn uploaded_object(&self) -> Option<(Self, UploadId)> {
         let Placement::Index(bucket, _) = self.placement else {
             return None;
@@ -196,7 +196,7 @@ impl Address {
         }
     }
 
-    /// The first key that a part of this number, or of a later one, can have.
+    /// The lowest row key of the upload's parts whose numbers are `number` or higher.
     pub fn parts_from(upload: UploadId, number: u16) -> RowKey {
         if number == 0 {
             join(&[b"p", &upload.0])
@@ -214,7 +214,7 @@ impl Address {
         }
     }
 
-    /// How the keys of all annotations of one version of an object begin, and where they are.
+    /// The placement and common key prefix of all annotations of one object version.
     pub fn annotations(bucket: BucketId, shards: u16, key: &ObjectKey, version: VersionId) -> Self {
         let shard = shard_of(shards, key);
         Address {
@@ -223,7 +223,7 @@ impl Address {
         }
     }
 
-    /// The row of one of these annotations.
+    /// The row of the annotation `name`, given the prefix from [`annotations`](Self::annotations).
     pub fn annotation(annotations: &Address, name: &str) -> Self {
         Address {
             placement: annotations.placement,
@@ -231,7 +231,8 @@ impl Address {
         }
     }
 
-    /// Of a part's row, a page's or an annotation's: its key tells where it is.
+    /// Reconstructs the address of a part, a manifest page or an annotation, whose keys include their placements.
+    /// Returns `None` for other rows.
     pub fn of_key(key: RowKey) -> Option<Self> {
         let (table, rest) = key.split_first()?;
         let id = rest.get(..16)?.try_into().ok()?;
@@ -263,21 +264,22 @@ fn uploads_prefix(bucket: BucketId) -> RowKey {
     join(&[b"u", &bucket.0])
 }
 
-/// `key` in a form that keeps the order and can be followed by more: 0x00 becomes 0x00 0xff, the end is 0x00 0x00.
-pub fn ended(key: &ObjectKey) -> RowKey {
-    let mut ended = Vec::with_capacity(key.len() + 2);
+/// Encodes `key` so that more bytes can follow it without changing the sort order. Each 0x00 becomes 0x00 0xff, and the
+/// terminator is 0x00 0x00.
+pub fn terminate_key(key: &ObjectKey) -> RowKey {
+    let mut encoded = Vec::with_capacity(key.len() + 2);
     for byte in key {
-        ended.push(*byte);
+        encoded.push(*byte);
         if *byte == 0 {
-            ended.push(0xff);
+            encoded.push(0xff);
         }
     }
-    ended.extend([0, 0]);
-    ended
+    encoded.extend([0, 0]);
+    encoded
 }
 
-/// Splits bytes that start with an [`ended`] key into that key and the rest.
-pub fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
+/// Splits bytes that start with a [terminated key](terminate_key) into the decoded key and the rest.
+pub fn split_terminated_key(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
     let mut key = Vec::new();
     let mut at = 0;
     loop {
@@ -297,43 +299,44 @@ pub fn split_ended(bytes: &[u8]) -> Option<(RowKey, &[u8])> {
 }
 
 impl BucketId {
-    /// The range of row keys that holds the bucket's objects from `from` (inclusive).
+    /// The lowest row key of the bucket's objects whose keys are at or after `from`.
     pub fn objects_from(self, from: &ObjectKey) -> RowKey {
         join(&[&objects_prefix(self), from])
     }
 
-    /// The object key of an object row's key.
+    /// Extracts the object key from the key of an object's row.
     pub fn object_key(self, row: &[u8]) -> Option<&ObjectKey> {
         row.strip_prefix(&objects_prefix(self)[..])
     }
 
-    /// The range of row keys that holds the bucket's uploads of keys from `from` (inclusive); with an upload id, from
-    /// that upload.
+    /// The lowest row key of the bucket's uploads whose object keys are at or after `from`. With an upload ID, it is
+    /// the key of that upload's row.
     pub fn uploads_from(self, from: &ObjectKey, upload: Option<UploadId>) -> RowKey {
         match upload {
-            Some(upload) => join(&[&uploads_prefix(self), &ended(from), &upload.0]),
+            Some(upload) => join(&[&uploads_prefix(self), &terminate_key(from), &upload.0]),
             None => {
-                let mut start = join(&[&uploads_prefix(self), &ended(from)]);
-                // Without its end mark the key is a prefix of itself and of all that follow it.
+                let mut start = join(&[&uploads_prefix(self), &terminate_key(from)]);
+                // Without its terminator, the encoded key sorts before the rows of this object key and of all later
+                // ones.
                 start.truncate(start.len() - 2);
                 start
             }
         }
     }
 
-    /// The range of row keys that holds the bucket's uploads of keys after `key`.
+    /// The lowest row key of the bucket's uploads whose object keys are after `key`.
     pub fn uploads_after(self, key: &ObjectKey) -> RowKey {
-        let mut start = join(&[&uploads_prefix(self), &ended(key)]);
-        // The byte after the end mark: above every upload of this key, below every longer key.
+        let mut start = join(&[&uploads_prefix(self), &terminate_key(key)]);
+        // The terminator plus one sorts above every upload of this key, and below every longer key.
         if let Some(last) = start.last_mut() {
             *last = 1;
         }
         start
     }
 
-    /// The object key and upload id of an upload row's key.
+    /// Extracts the object key and the upload ID from the key of an upload's row.
     pub fn upload_key(self, row: &[u8]) -> Option<(RowKey, UploadId)> {
-        let (key, upload) = split_ended(row.strip_prefix(&uploads_prefix(self)[..])?)?;
+        let (key, upload) = split_terminated_key(row.strip_prefix(&uploads_prefix(self)[..])?)?;
         Some((key, UploadId(upload.try_into().ok()?)))
     }
 }
@@ -358,16 +361,18 @@ pub fn bucket_of(key: &[u8]) -> Option<BucketId> {
     }
 }
 
-/// Is the row with this key one whose tombstone may be forgotten? Objects, versions, annotations, parts and pages are. Uploads, by which parts are
-/// judged, gates, whose stamps say more than their order, and the few rows of buckets, names and keys stay.
-pub fn is_forgettable(key: &[u8]) -> bool {
-    FORGETTABLE.iter().any(|table| key.starts_with(table))
+/// Whether the tombstone of the row with this key may be purged. This is true of objects, versions, current rows,
+/// attempt logs, annotations, parts and manifest pages. Uploads are kept because the collection of their parts depends
+/// on them, and gates because their stamps have a meaning beyond their order. The few rows of buckets, bucket names and
+/// access keys are also kept.
+pub fn is_purgeable(key: &[u8]) -> bool {
+    PURGEABLE_TABLES.iter().any(|table| key.starts_with(table))
 }
 
-/// How the keys of such rows begin.
-pub const FORGETTABLE: [&[u8]; 7] = [b"o", b"p", b"m", b"a", b"l", b"v", b"c"];
+/// The key prefixes of the rows whose tombstones may be purged.
+pub const PURGEABLE_TABLES: [&[u8]; 7] = [b"o", b"p", b"m", b"a", b"l", b"v", b"c"];
 
-/// The smallest key above every key that starts with `prefix`; nothing if there is none.
+/// The smallest key above every key that starts with `prefix`; `None` if there is no such key.
 pub fn successor(prefix: &[u8]) -> Option<RowKey> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut next = prefix[..=last].to_vec();
@@ -398,7 +403,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn upload_rows_sort_by_object_key_and_come_back(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
+        fn upload_row_keys_sort_by_object_key_and_round_trip(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
             let row = |key: &[u8]| Address::upload(BUCKET, 1, key, UploadId([3; 16])).key;
             prop_assert_eq!(row(&a).cmp(&row(&b)), a.cmp(&b));
             prop_assert_eq!(BUCKET.upload_key(&row(&a)), Some((a.clone(), UploadId([3; 16]))));
@@ -409,7 +414,7 @@ mod tests {
         }
 
         #[test]
-        fn a_successor_is_above_all_with_the_prefix(prefix in any::<Vec<u8>>(), rest in any::<Vec<u8>>()) {
+        fn successor_is_above_every_key_with_the_prefix(prefix in any::<Vec<u8>>(), rest in any::<Vec<u8>>()) {
             if let Some(next) = successor(&prefix) {
                 prop_assert!(next > [prefix.clone(), rest].concat());
                 prop_assert!(next > prefix);
@@ -431,33 +436,33 @@ mod tests {
         }
 
         #[test]
-        fn what_goes_with_others_may_be_forgotten_and_nothing_else(key in any::<Vec<u8>>()) {
+        fn only_objects_and_their_dependent_rows_are_purgeable(key in any::<Vec<u8>>()) {
             let upload = UploadId([3; 16]);
             let object = Address::object(BUCKET, 1, &key);
-            prop_assert!(is_forgettable(&object.key) && Address::of_key(object.key).is_none());
+            prop_assert!(is_purgeable(&object.key) && Address::of_key(object.key).is_none());
             let annotations = Address::annotations(BUCKET, 9, &key, VersionId([4; 16]));
             let annotation = Address::annotation(&annotations, "name");
             let others = [Address::part(upload, 1, OpId([4; 16])), Address::manifest(VersionId([4; 16]), 1)];
             for of_key in others.into_iter().chain([annotation]) {
-                prop_assert!(is_forgettable(&of_key.key));
+                prop_assert!(is_purgeable(&of_key.key));
                 prop_assert_eq!(Address::of_key(of_key.key.clone()), Some(of_key));
             }
             let kept = [Address::upload(BUCKET, 1, &key, upload), Address::gate(BUCKET, 0), Address::bucket(BUCKET)];
             for kept in kept.into_iter().chain([Address::name("name"), Address::access_key("id"), Address::entry("kind", "name")]) {
-                prop_assert!(!is_forgettable(&kept.key));
+                prop_assert!(!is_purgeable(&kept.key));
             }
         }
 
         #[test]
-        fn object_rows_come_back(key in any::<Vec<u8>>()) {
+        fn object_row_keys_round_trip(key in any::<Vec<u8>>()) {
             let address = Address::object(BUCKET, 1, &key);
             prop_assert_eq!(BUCKET.object_key(&address.key), Some(&key[..]));
         }
 
         #[test]
-        fn no_bytes_make_splitting_fail_badly(bytes in any::<Vec<u8>>()) {
+        fn splitting_arbitrary_bytes_does_not_panic(bytes in any::<Vec<u8>>()) {
             let _ = BUCKET.upload_key(&bytes);
-            let _ = split_ended(&bytes);
+            let _ = split_terminated_key(&bytes);
         }
     }
 }

@@ -9,26 +9,28 @@ use super::address::BucketId;
 use super::blob::Blob;
 use crate::register::OpId;
 
-/// A bucket. Written before its name; what a crash leaves without a name is invisible.
+/// A bucket's row. It is written before the row of its name, so a bucket that a crash leaves without a name is
+/// invisible.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Its identity.
+    /// The bucket's ID.
     pub id: BucketId,
     /// The name under which it was created.
     pub name: String,
-    /// Milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The access key that may do everything.
+    /// The ID of the access key that owns the bucket, and has all permissions on it.
     pub owner: String,
-    /// What other access keys may do.
+    /// The permissions of other access keys, by key ID.
     pub grants: BTreeMap<String, Grant>,
-    /// Shards of its index: with the key, they tell where an object's row lives.
+    /// The number of hash shards of the bucket's index. Together with an object's key, it determines the placement of
+    /// the object's row.
     pub shards: u16,
-    /// Whether it may be used.
+    /// Whether the bucket is active, being deleted or deleted.
     pub state: BucketState,
 }
 
-/// What an access key that is not the owner may do.
+/// The permissions on a bucket of an access key other than its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Grant {
     /// Read and list objects.
@@ -37,23 +39,24 @@ pub enum Grant {
     ReadWrite,
 }
 
-/// Whether a bucket may be used.
+/// The stage of a bucket's deletion, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum BucketState {
-    /// Yes.
+    /// The bucket is in use.
     Active,
-    /// This deletion is finding out whether it is empty.
+    /// A deletion is checking whether the bucket is empty.
     Deleting {
-        /// The deletion that claimed it last.
+        /// The deletion that claimed the bucket last.
         by: OpId,
-        /// When, in milliseconds since the Unix epoch: an abandoned deletion is undone after a while.
+        /// The time of the claim, in milliseconds since the Unix epoch. An abandoned deletion is undone after a
+        /// timeout.
         since_ms: u64,
     },
-    /// Never again.
+    /// The bucket is deleted permanently.
     Deleted,
 }
 
-/// What a bucket name stands for.
+/// The row that maps a bucket name to a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BucketName {
     /// The bucket.
@@ -63,46 +66,47 @@ pub struct BucketName {
 /// An access key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccessKey {
-    /// Its public half.
+    /// The access key ID.
     pub id: String,
-    /// For people.
+    /// A descriptive name for operators.
     pub name: String,
-    /// Milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The secret half, encrypted under a key derived from the cluster secret.
+    /// The secret access key, encrypted under a key derived from the cluster secret.
     pub wrapped_secret: Blob,
-    /// What it may do beyond its buckets.
+    /// The permissions that are not specific to a bucket.
     pub rights: KeyRights,
 }
 
-/// A text that the cluster keeps under a kind and a name: what is no bucket and no access key.
+/// A cluster-wide document other than a bucket or an access key, addressed by a kind and a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// Of a form that describes itself, so that later versions can say more.
+    /// The content, in a self-describing format so that later releases can add fields.
     pub text: Blob,
 }
 
-/// What an access key may do beyond its buckets.
+/// The permissions of an access key that are not specific to a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum KeyRights {
-    /// Create buckets.
+    /// The key may create buckets.
     CreateBuckets,
-    /// Nothing.
+    /// The key has no such permissions.
     None,
 }
 
-/// May objects be written? The rules are in [`crate::gate`].
+/// The state of a bucket's gate, which determines whether and how objects may be written. The rules are in
+/// [`crate::gate`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Gate {
-    /// Yes. A gate that was never written is open.
+    /// Objects may be written, without versioning. A gate that was never written is open.
     #[default]
     Open,
-    /// No: the bucket is being deleted, or is.
+    /// Objects may not be written, because the bucket is being deleted or has been deleted.
     Closed,
-    /// Yes, as versions. Versions before format 8 cannot read this state or the following ones.
+    /// Objects are written as versions. Releases before format 8 cannot read this state or the following ones.
     Enabled,
-    /// Yes, as null versions: versioning is suspended.
+    /// Objects are written as null versions, because versioning is suspended.
     Suspended,
-    /// No, and the bucket has had versioning.
+    /// Like `Closed`, in a bucket that has had versioning.
     ClosedVersioned,
 }

@@ -15,18 +15,18 @@ use super::control::{AccessKey, Bucket};
 use super::object::{Inline, Object};
 use super::upload::{Part, Upload};
 
-/// A row of one of the first kinds, and more.
+/// A row of one of the original kinds, with additional data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Extended {
-    /// The row as it would be without the rest.
+    /// The row without the additional data.
     pub base: Base,
-    /// A text that is read only where it is asked for, like the inline body of an object.
+    /// A document that is read only on request, like the inline body of an object.
     pub document: Option<Document>,
-    /// By their numbers, which are given out once.
+    /// The additional fields, by number. A number is never reused.
     pub fields: BTreeMap<u16, Blob>,
 }
 
-/// The kinds of rows that can say more.
+/// The kinds of row that can be extended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Base {
     /// The current version of an object.
@@ -43,17 +43,17 @@ pub enum Base {
     AccessKey(AccessKey),
 }
 
-/// A text beside a row.
+/// A document attached to a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Document {
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The text.
+    /// The content.
     pub text: Inline,
 }
 
 impl Extended {
-    /// Are they the same, whether what is read apart is here or not?
+    /// Whether the rows are equal, ignoring whether their inline bodies and documents are present.
     pub(super) fn has_same_head(&self, other: &Extended) -> bool {
         let Extended { base, document, fields } = other;
         let digest =

@@ -23,8 +23,8 @@ use crate::version::attempts::AttemptLog;
 use crate::version::{self, Version};
 
 pub use address::{
-    Address, BucketId, FORGETTABLE, ITEM_SHARDS, ObjectKey, Placement, RowKey, UploadId, bucket_of, ended,
-    gate_and_fence_keys, gate_of, is_forgettable, split_ended, successor,
+    Address, BucketId, ITEM_SHARDS, ObjectKey, PURGEABLE_TABLES, Placement, RowKey, UploadId, bucket_of,
+    gate_and_fence_keys, gate_of, is_purgeable, split_terminated_key, successor, terminate_key,
 };
 pub use annotation::Annotation;
 pub use blob::Blob;
@@ -38,6 +38,16 @@ pub use swap::{Condition, Guard, Match, Swap};
 pub use upload::{Completion, Part, Upload, UploadState};
 pub use versioned::{ObjectChange, VersionedKey};
 
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::PURGEABLE_TABLES as FORGETTABLE;
+#[doc(hidden)]
+pub use self::is_purgeable as is_forgettable;
+#[doc(hidden)]
+pub use self::split_terminated_key as split_ended;
+#[doc(hidden)]
+pub use self::terminate_key as ended;
+
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Row {
@@ -47,7 +57,7 @@ pub enum Row {
     Upload(Upload),
     /// One uploaded part. Immutable.
     Part(Part),
-    /// A page of a manifest as it was first written, which does not say who needs it, and stays.
+    /// A manifest page in the original format. It does not record its owner, so it is never collected.
     Manifest(Manifest),
     /// The gate of a bucket's index shard.
     Gate(Gate),
@@ -59,22 +69,22 @@ pub enum Row {
     AccessKey(AccessKey),
     /// A page of the manifest of a large object or part. Immutable.
     Page(Page),
-    /// A row of an older kind that says more than that kind could. Programs before format 4 cannot read it.
+    /// A row of one of the original kinds, with additional data. Releases before format 4 cannot read it.
     Extended(Extended),
-    /// What the cluster keeps under a name. Programs before format 5 cannot read it.
+    /// A named cluster-wide document. Releases before format 5 cannot read it.
     Entry(Entry),
-    /// A text beside an object. Programs before format 6 cannot read it.
+    /// A text attached to an object. Releases before format 6 cannot read it.
     Annotation(Annotation),
-    /// A version of a key, or its copy in the current row. Versions before format 8 cannot read it.
+    /// A version of a key, or its copy in the current row. Releases before format 8 cannot read it.
     Version(Version<Object>),
-    /// The owner of a versioned object's blocks. Versions before format 8 cannot read it.
+    /// The owner of a versioned object's blocks. Releases before format 8 cannot read it.
     AttemptLog(AttemptLog),
-    /// The fence of a shard. Versions before format 10 cannot read it.
+    /// The fence of a shard. Releases before format 10 cannot read it.
     Fence(Fence),
 }
 
 impl Row {
-    /// The object, if the row is one, whatever it says besides.
+    /// The object in a plain, extended or version row.
     pub fn object(&self) -> Option<&Object> {
         let (Row::Object(object)
         | Row::Extended(Extended {
@@ -91,7 +101,7 @@ impl Row {
         Some(object)
     }
 
-    /// The same, to be changed.
+    /// Like [`object`](Self::object), but mutable.
     pub fn object_mut(&mut self) -> Option<&mut Object> {
         let (Row::Object(object)
         | Row::Extended(Extended {
@@ -197,7 +207,7 @@ impl Row {
         Some(annotation)
     }
 
-    /// The row as it is without what it says besides.
+    /// The extended row, if the row is one.
     pub fn extended(&self) -> Option<&Extended> {
         let Row::Extended(extended) = self else {
             return None;
@@ -205,8 +215,9 @@ impl Row {
         Some(extended)
     }
 
-    /// What is kept apart from the row, and its bytes: the inline body of an object, annotation or part, or a document.
-    fn apart(&self) -> Option<(&Inline, u64)> {
+    /// The row's inline data and its size in bytes: the inline body of an object, annotation or part, or a document. It
+    /// is stored separately from the rest of the row.
+    fn inline_data(&self) -> Option<(&Inline, u64)> {
         let object = self.object().or(self.annotation().map(|annotation| &annotation.text));
         let body = object.map(|object| (&object.body, object.size));
         let body = body.or_else(|| self.part().map(|part| (&part.body, part.size)));
@@ -220,7 +231,7 @@ impl Row {
         }
     }
 
-    fn apart_mut(&mut self) -> Option<&mut Inline> {
+    fn inline_data_mut(&mut self) -> Option<&mut Inline> {
         let body = match self {
             Row::Object(object) => &mut object.body,
             Row::Part(part) => &mut part.body,
@@ -245,7 +256,7 @@ impl Row {
         }
     }
 
-    /// By whom it is needed, if it goes with others.
+    /// The owner of a manifest page, an annotation or a part. The row is collected once its owner is dead.
     pub fn needed_by(&self) -> Option<NeededBy> {
         if let Row::Page(page) = self {
             return Some(page.needed_by.clone());
@@ -256,27 +267,27 @@ impl Row {
         Some(NeededBy::Upload(self.part()?.upload.clone()))
     }
 
-    /// Bytes of what is kept apart from the row, whether that is here or not.
+    /// The size of the row's inline body or document in bytes, whether or not it is present.
     pub fn inline_bytes(&self) -> u64 {
-        self.apart().map_or(0, |(_, bytes)| bytes)
+        self.inline_data().map_or(0, |(_, bytes)| bytes)
     }
 
-    /// Takes out what is kept apart, so that it can lie under a key of its own.
+    /// Removes and returns the inline body or document, so that it can be stored under a separate key.
     pub fn detach(&mut self) -> Option<Blob> {
-        self.apart_mut()?.bytes.take()
+        self.inline_data_mut()?.bytes.take()
     }
 
     /// The digest of the inline body, if the row has one.
     pub fn body_digest(&self) -> Option<BlockName> {
-        self.apart().map(|(inline, _)| inline.digest)
+        self.inline_data().map(|(inline, _)| inline.digest)
     }
 
-    /// Is what is kept apart in it?
+    /// Whether the row has an inline body or document that is present.
     pub(crate) fn has_body(&self) -> bool {
-        self.apart().is_some_and(|(inline, _)| inline.bytes.is_some())
+        self.inline_data().is_some_and(|(inline, _)| inline.bytes.is_some())
     }
 
-    /// Are they the same value, whether what is kept apart is here or not?
+    /// Whether the rows are equal, ignoring whether their inline bodies and documents are present.
     pub fn has_same_head(&self, other: &Row) -> bool {
         match (self, other) {
             (Row::Object(one), Row::Object(other)) => one.has_same_head(other),
@@ -288,9 +299,9 @@ impl Row {
         }
     }
 
-    /// Puts back what is kept apart.
+    /// Restores the inline body or document that [`detach`](Self::detach) removed.
     pub fn attach(&mut self, bytes: Blob) {
-        if let Some(inline) = self.apart_mut() {
+        if let Some(inline) = self.inline_data_mut() {
             inline.bytes = Some(bytes);
         }
     }
@@ -309,7 +320,7 @@ impl Value for Row {
     }
 
     fn is_whole(&self) -> bool {
-        self.apart().is_none_or(|(inline, _)| inline.bytes.is_some())
+        self.inline_data().is_none_or(|(inline, _)| inline.bytes.is_some())
     }
 
     fn keeps_stamp(&self) -> bool {

@@ -13,21 +13,22 @@ use super::address::Address;
 use super::blob::Blob;
 use crate::register::OpId;
 
-/// One write of an object: new for every operation, and for every stamp beyond the `until` of its references.
+/// Identifies one write of an object. Each operation has a new ID, and so does a retry whose stamp is later than the
+/// `until` of its block references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VersionId(pub [u8; 16]);
 
-/// BLAKE2b-256 of a block's content.
+/// The BLAKE2b-256 hash of a block's content, by which the block is addressed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlockName(pub [u8; 32]);
 
 impl BlockName {
-    /// The name of these data.
+    /// Computes the hash of `data`.
     pub fn of(data: &[u8]) -> Self {
         Self(Blake2b::<U32>::digest(data).into())
     }
 
-    /// The name that `text` writes out in 64 hexadecimal digits.
+    /// Parses a hash of 64 lowercase hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let mut name = [0; 32];
         if text.len() != 64 || !text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
@@ -58,37 +59,37 @@ impl fmt::Debug for BlockName {
 /// The current version of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Object {
-    /// Which write made it.
+    /// The write that created the object.
     pub version: VersionId,
     /// `Last-Modified`, milliseconds since the Unix epoch. Never used for ordering.
     pub modified_ms: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// Everything else that a client gave or gets back: content type, user metadata, checksums. By header name.
+    /// All other metadata, by header name, such as the content type, user metadata and checksums.
     pub headers: BTreeMap<String, String>,
-    /// Where the bytes are.
+    /// The content, or its location.
     pub body: Body,
 }
 
-/// Where the bytes of an object or part are.
+/// The content of an object or part, or its location.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Body {
-    /// In the row.
+    /// The content is stored in the row.
     Inline(Inline),
-    /// In these blocks, one after another.
+    /// The content is the concatenation of these blocks.
     Blocks(Vec<Block>),
-    /// In what the pages of the manifest list.
+    /// The content is the concatenation of the blocks or parts that these manifest pages list.
     Paged(PageRef),
 }
 
-/// A body within a row. The bytes are left out where only the head was asked for.
+/// Content that is stored in a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Inline {
     /// BLAKE2b-256 of the bytes.
     pub digest: BlockName,
-    /// The bytes.
+    /// The content; `None` if only the head of the row was requested.
     pub bytes: Option<Blob>,
 }
 
@@ -104,7 +105,7 @@ impl Object {
         owner.map_or(self.version, |owner| VersionId(owner.to_be_bytes()))
     }
 
-    /// Are they the same, whether their inline bodies are here or not?
+    /// Whether the objects are equal, ignoring whether their inline bodies are present.
     pub(super) fn has_same_head(&self, other: &Object) -> bool {
         let Object {
             version,
@@ -121,7 +122,7 @@ impl Object {
 }
 
 impl Body {
-    /// Are they the same, whether their bytes are here or not?
+    /// Whether the bodies are equal, ignoring whether their inline bytes are present.
     pub(super) fn has_same_head(&self, other: &Body) -> bool {
         match (self, other) {
             (Body::Inline(one), Body::Inline(other)) => one.digest == other.digest,
@@ -133,9 +134,9 @@ impl Body {
 /// One block of a body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Block {
-    /// Its content's name.
+    /// The hash of the block's content.
     pub name: BlockName,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u32,
 }
 
@@ -148,67 +149,67 @@ pub struct PageRef {
     pub page_bytes: Vec<u64>,
 }
 
-/// One page of a manifest, and who needs it.
+/// One page of a manifest, with its owner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Page {
-    /// With this it goes.
+    /// The owner, with which the page is collected.
     pub needed_by: NeededBy,
-    /// What it lists.
+    /// The blocks or parts that the page lists.
     pub listed: Manifest,
 }
 
-/// By whom a row is needed that others name.
+/// The owner of a dependent row, such as a manifest page. The row is collected once its owner is dead.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NeededBy {
-    /// By a version.
+    /// An object version.
     Version {
-        /// The row that names it, or will.
+        /// The row that refers to the version, or will.
         row: Address,
-        /// Which one.
+        /// The version.
         version: VersionId,
-        /// Microseconds: the time of the last stamp under which that row may be proposed.
+        /// The time of the last stamp under which that row may be proposed, in microseconds.
         until: u64,
     },
-    /// By what becomes of the upload with this row.
+    /// The upload at this address, and then the object that it creates.
     Upload(Address),
 }
 
-/// What one page of a manifest lists.
+/// The entries of one manifest page.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Manifest {
-    /// Blocks, one after another.
+    /// Blocks, in order.
     Blocks(Vec<Block>),
-    /// Parts of an upload, one after another.
+    /// Parts of an upload, in order.
     Parts(Vec<PartRef>),
 }
 
-/// A part as a manifest names it.
+/// A manifest's entry for one part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartRef {
-    /// Where the part's row is.
+    /// The address of the part's row.
     pub part: Address,
-    /// Its number, from 1.
+    /// The part number, from 1.
     pub number: u16,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The operation that wrote it.
+    /// The operation that wrote the part.
     pub op: OpId,
-    /// Its checksum, by header name.
+    /// The part's checksums, by header name.
     pub checksums: BTreeMap<String, String>,
 }
 
-/// A reference from a version to a block, kept by each replica of the block beside the block.
+/// A reference from a version to a block, which each replica of the block stores with it.
 ///
-/// No row that names the block for this version is ever proposed under a stamp later than `until`: that is what makes
-/// it possible to tell, later, that a reference is dead.
+/// No row that refers to the block for this version is ever proposed under a stamp later than `until`. This deadline
+/// makes it possible to prove later that the reference is dead.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlockReference {
     /// The block.
     pub block: BlockName,
-    /// The row that names it, or will.
+    /// The row that refers to the block, or will.
     pub owner: Address,
-    /// For which version.
+    /// The version that uses the block.
     pub version: VersionId,
-    /// Microseconds: the time of the last stamp under which that row may be proposed.
+    /// The time of the last stamp under which that row may be proposed, in microseconds.
     pub until: u64,
 }

@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::register::Value;
 
-/// An object's row as far as a listing shows it.
+/// The part of an object's row that a listing returns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Summary {
     /// `Last-Modified`, milliseconds since the Unix epoch.
     pub modified_ms: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// The algorithm and the kind of its checksum, by numbers that nodes agree on.
+    /// The algorithm and type of the object's checksum, as numeric codes that are the same on all nodes.
     pub checksum: Option<(u8, u8)>,
-    /// Its storage class, unless it is the standard one.
+    /// The storage class; `None` for the standard class.
     pub storage_class: Option<String>,
 }
 

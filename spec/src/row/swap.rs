@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Row;
 use crate::register::{Accepted, Change, Content, Decision, OpId};
 
-/// A conditional request's condition on the object that is there (RFC 9110, section 13.1). All parts must hold.
+/// The preconditions of a request on the current object (RFC 9110, section 13.1). All of them must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Condition {
     /// `If-Match`.
@@ -20,29 +20,29 @@ pub struct Condition {
 /// The operand of a condition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Match {
-    /// `*`: any object at all.
+    /// `*`: any object.
     Any,
-    /// One of these entity tags, without quotes.
+    /// One of these ETags, without quotes.
     Etags(Vec<String>),
 }
 
-/// What must be there for a change to happen.
+/// The requirement that a row's current value must meet for a [`Swap`] to succeed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Guard {
-    /// No live value.
+    /// The row has no live value.
     Absent,
-    /// The value that this operation made.
+    /// The row holds the value that this operation wrote.
     MadeBy(OpId),
-    /// An object of which this holds.
+    /// The row's object, or its absence, satisfies this condition.
     Object(Condition),
 }
 
 /// A guarded change of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Swap {
-    /// What must be there.
+    /// The requirement on the current value.
     pub guard: Guard,
-    /// What takes its place.
+    /// The new content.
     pub content: Content<Row>,
 }
 
@@ -57,12 +57,12 @@ impl Match {
 }
 
 impl Condition {
-    /// Is there no condition?
+    /// Whether there are no preconditions.
     pub fn is_empty(&self) -> bool {
         self.if_match.is_none() && self.if_none_match.is_none()
     }
 
-    /// Does it hold for an object with this entity tag, or for none?
+    /// Whether the preconditions hold for an object with this ETag or, if `etag` is `None`, for a missing object.
     pub fn holds(&self, etag: Option<&str>) -> bool {
         self.if_match.as_ref().is_none_or(|wanted| wanted.matches(etag))
             && self
@@ -104,7 +104,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn conditions_hold_as_http_says() {
+    fn conditions_follow_http_semantics() {
         let etags = |etag: &str| Some(Match::Etags(vec![etag.to_string()]));
         let none = Condition {
             if_none_match: Some(Match::Any),

@@ -19,16 +19,16 @@ use crate::stamp::Stamp;
 /// An upload's row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Upload {
-    /// Milliseconds since the Unix epoch.
+    /// The time of initiation, in milliseconds since the Unix epoch.
     pub initiated_ms: u64,
-    /// Who started it.
+    /// The caller that initiated the upload.
     pub initiator: String,
-    /// The headers of the object to be.
+    /// The headers of the object that the upload will create.
     pub headers: BTreeMap<String, String>,
-    /// How far it is.
+    /// The progress of the upload.
     pub state: UploadState,
-    /// Microseconds: the object row was never proposed for this upload under a later stamp, by any node and with any
-    /// outcome. Never falls.
+    /// An upper bound on the time of every stamp under which any node has proposed the object's row for this upload,
+    /// regardless of the outcome. It is in microseconds, and never decreases.
     pub until: u64,
 }
 
@@ -53,61 +53,62 @@ impl Upload {
     }
 }
 
-/// How far an upload is.
+/// The progress of a multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum UploadState {
     /// Parts are accepted.
     Open,
-    /// The object row is being written. Parts are refused.
+    /// The object's row is being written. Parts are rejected.
     Completing(Completion),
-    /// The object row is written.
+    /// The object's row has been written.
     Completed(Completion),
-    /// Given up. Parts and completion are refused.
+    /// The upload was aborted. Parts and completions are rejected.
     Aborted,
 }
 
-/// What an upload is completed to.
+/// The parameters of a completion, which are fixed when it claims the upload.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Completion {
-    /// The operation that writes the object row, no matter which node carries it out.
+    /// The operation that writes the object's row, whichever node runs it.
     pub op: OpId,
-    /// A digest of the parts asked for: a repeat must ask for the same.
+    /// A digest of the requested list of parts. A retry must request the same parts.
     pub asked: [u8; 32],
-    /// The object as it will be.
+    /// The object to write.
     pub object: Object,
-    /// The stamp under which the holder of the claim writes the object row unconditionally. Another try claims again,
-    /// with another stamp, so that a late attempt of an overtaken one changes nothing.
+    /// The stamp under which the holder of the claim writes the object's row unconditionally. A retry claims the upload
+    /// again with a new stamp, so that a delayed write from a superseded claim has no effect.
     pub stamp: Stamp,
-    /// Microseconds: the object row is proposed under no later stamp.
+    /// The time of the last stamp under which the object's row may be proposed, in microseconds.
     pub until: u64,
 }
 
 /// An uploaded part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Part {
-    /// Where the upload's row is: it tells what becomes of the part.
+    /// The address of the upload's row, which determines whether the part is still needed.
     pub upload: Address,
-    /// Its number, from 1.
+    /// The part number, from 1.
     pub number: u16,
-    /// Which write made it.
+    /// The write that created the part.
     pub version: VersionId,
-    /// Greater than that of every part of this number that was acknowledged before this one's bytes came. The greatest
-    /// counts; ballots of different rows tell no order, for clocks differ.
+    /// A sequence number among the parts with this part number, of which the highest takes precedence. It exceeds that
+    /// of every such part that was acknowledged before this part's data arrived. Ballots cannot order the parts,
+    /// because they are in different rows and clocks differ.
     pub turn: u32,
-    /// Milliseconds since the Unix epoch.
+    /// The time of the upload, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
     /// MD5 in hexadecimal.
     pub etag: String,
     /// Checksums, by header name.
     pub checksums: BTreeMap<String, String>,
-    /// Where the bytes are.
+    /// The content, or its location.
     pub body: Body,
 }
 
 impl Part {
-    /// Are they the same, whether their inline bodies are here or not?
+    /// Whether the parts are equal, ignoring whether their inline bodies are present.
     pub(super) fn has_same_head(&self, other: &Part) -> bool {
         let Part {
             upload,

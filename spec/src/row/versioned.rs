@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use super::address::{Address, BucketId, ObjectKey, Placement, RowKey, ended, join, split_ended};
+use super::address::{Address, BucketId, ObjectKey, Placement, RowKey, join, split_terminated_key, terminate_key};
 use super::object::{self, Object};
 use super::swap::Condition;
 use crate::register::Value;
@@ -48,12 +48,12 @@ impl VersionedKey {
 
     /// The common prefix of the key's stamped version rows, which sort newest first.
     pub fn versions(&self) -> RowKey {
-        join(&[b"v", &self.bucket.0, &ended(&self.key)])
+        join(&[b"v", &self.bucket.0, &terminate_key(&self.key)])
     }
 
     /// The [attempt log](crate::version::attempts) of an object.
     pub fn attempt_log(&self, object: object::VersionId) -> Address {
-        self.address(join(&[b"l", &self.bucket.0, &ended(&self.key), &object.0]))
+        self.address(join(&[b"l", &self.bucket.0, &terminate_key(&self.key), &object.0]))
     }
 
     fn address(&self, key: RowKey) -> Address {
@@ -69,7 +69,7 @@ impl VersionedKey {
             b'c' => (rest.to_vec(), RowId::Current),
             b'o' => (rest.to_vec(), RowId::Version(VersionId::Null)),
             b'v' => {
-                let (key, stamp) = split_ended(rest)?;
+                let (key, stamp) = split_terminated_key(rest)?;
                 let inverted = !u128::from_be_bytes(stamp.try_into().ok()?);
                 let stamp = Stamp::new((inverted >> 64) as u64, inverted as u64);
                 (key, RowId::Version(VersionId::Stamped(stamp)))
@@ -83,7 +83,7 @@ impl VersionedKey {
     /// Decodes the key of an attempt log in this shard.
     pub fn of_attempt_log(row: &[u8], shard: u16) -> Option<Self> {
         let (bucket, rest) = row.strip_prefix(b"l")?.split_first_chunk()?;
-        let (bucket, (key, _)) = (BucketId(*bucket), split_ended(rest)?);
+        let (bucket, (key, _)) = (BucketId(*bucket), split_terminated_key(rest)?);
         Some(VersionedKey { bucket, shard, key })
     }
 }
@@ -107,8 +107,8 @@ impl BucketId {
 
     /// The lowest row key of the stamped version rows whose object keys are at or after `from`.
     pub fn versions_from(self, from: &ObjectKey) -> RowKey {
-        let ended = ended(from);
-        join(&[b"v", &self.0, &ended[..ended.len() - 2]])
+        let encoded = terminate_key(from);
+        join(&[b"v", &self.0, &encoded[..encoded.len() - 2]])
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::row::{bucket_of, gate_of, is_forgettable};
+    use crate::row::{bucket_of, gate_of, is_purgeable};
 
     const BUCKET: BucketId = BucketId([7; 16]);
 
@@ -199,12 +199,12 @@ mod tests {
                 let row = key(&name).row(id).key;
                 prop_assert_eq!(VersionedKey::of_row(&row, 0), Some((key(&name), id)));
                 prop_assert_eq!(gate_of(&row), Some(Address::gate(BUCKET, 0).key));
-                prop_assert!(is_forgettable(&row));
+                prop_assert!(is_purgeable(&row));
             }
             let log = key(&name).attempt_log(object::VersionId([1; 16]));
             prop_assert_eq!(log.versioned_key(), Some(key(&name)));
             prop_assert_eq!((bucket_of(&log.key), gate_of(&log.key)), (Some(BUCKET), None));
-            prop_assert!(is_forgettable(&log.key));
+            prop_assert!(is_purgeable(&log.key));
         }
     }
 }

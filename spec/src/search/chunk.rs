@@ -8,7 +8,7 @@ use blake2::{Blake2b, Digest as _};
 use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
-use crate::layout::name_of;
+use crate::layout::row_digest;
 use crate::register::{Accepted, Content};
 
 /// A range of keys on one replica.
@@ -66,7 +66,7 @@ impl<K: Ord + Clone, M, R: Rules> Chunker<K, M, R> {
             hash.update((key.len() as u64).to_le_bytes());
             hash.update(key);
             if !R::lacks(Flaw::ChunkOmitsBallots) {
-                hash.update(name_of(held));
+                hash.update(row_digest(held));
             }
         }
         self.matches.extend(matched);

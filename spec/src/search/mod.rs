@@ -105,7 +105,7 @@ impl<K: Ord + Clone, M, R: Rules> Machine<(NodeId, Vec<Chunk<K, M>>)> for Search
 type Planned<'s, K, M> = (&'s K, Option<&'s K>, Option<&'s Chunk<K, M>>);
 
 impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
-    /// A round that has asked the replicas of `sets` to scan from the key `from`.
+    /// Creates a round in which the replicas of `sets` scan from the key `from`.
     pub fn new(sets: ReplicaSets, from: K) -> Self {
         Search {
             sets: sets.for_reads::<R>(),

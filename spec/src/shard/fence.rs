@@ -23,7 +23,7 @@ pub struct Fence {
     pub end: Option<RowKey>,
 }
 
-/// What every request to a shard carries. The replica makes all of it durable before it serves the request.
+/// The state that every request to a shard carries. The replica makes all of it durable before it serves the request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Header {
     /// The fence according to the sender.

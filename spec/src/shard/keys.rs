@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::row::{BucketId, RowKey, ended, successor};
+use crate::row::{BucketId, RowKey, successor, terminate_key};
 
 /// The identity of a shard. It has the type of a bucket's ID, whose place it takes in row keys.
 pub type ShardId = BucketId;
@@ -70,7 +70,11 @@ pub fn relocate(row: &mut [u8], shard: ShardId) {
 
 /// The row key that separates the rows of the object keys below `key` from all other rows of a table.
 pub fn row_bound(table: u8, shard: ShardId, key: &[u8]) -> RowKey {
-    let mut encoded = if is_escaped(table) { ended(key) } else { key.to_vec() };
+    let mut encoded = if is_escaped(table) {
+        terminate_key(key)
+    } else {
+        key.to_vec()
+    };
     if is_escaped(table) {
         encoded.truncate(encoded.len() - 2);
     }

@@ -31,11 +31,11 @@ pub struct ShardMap {
 /// A shard, which ends where the next one starts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Shard {
-    /// Its identity.
+    /// The shard's ID.
     pub id: ShardId,
-    /// Its first key.
+    /// The shard's first key.
     pub start: RowKey,
-    /// The version of its fence.
+    /// The version of the shard's fence.
     pub version: u64,
     /// When the move that created it started, in milliseconds since the Unix epoch.
     pub created_ms: u64,
@@ -174,7 +174,7 @@ impl ShardMap {
         }
     }
 
-    /// What requests to a shard carry.
+    /// The header that requests to a shard carry.
     pub fn header<R: Rules>(&self, shard: ShardId) -> Header {
         let mut header = Header::from(self.fence(shard));
         if !R::lacks(Flaw::FloorNotInherited) {

@@ -24,7 +24,7 @@ pub enum Request {
     },
     /// Stores settled rows.
     Copy(Vec<(RowKey, Accepted<Row>)>),
-    /// Asks whether the rows that have departed from the shard are removed.
+    /// Queries whether the rows that have departed from the shard are removed.
     IsClean,
     /// Requests rows with their inline bodies, whether or not the shard serves them.
     Fetch(Vec<RowKey>),
@@ -34,33 +34,33 @@ pub enum Request {
     Cut {
         /// The shard.
         shard: ShardId,
-        /// Its keys.
+        /// The shard's keys.
         keys: KeySpan,
         /// The share of its size that should be above the cut, in thousandths.
         upper_permille: u16,
     },
-    /// Makes the node look for moves to drive.
+    /// Makes the node check for moves to drive.
     Wake,
 }
 
 /// A replica's response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Response {
-    /// To `Floor`.
+    /// The purge watermark, in response to `Floor`.
     Floor(Stamp),
-    /// To `Pull`.
+    /// A page of rows, in response to `Pull`.
     Pulled(Pulled<RowKey, Row>),
-    /// To `Copy`: one result for each row.
+    /// One result for each row, in response to `Copy`.
     Copied(Vec<CopyResult>),
-    /// To `IsClean`.
+    /// Whether the departed rows are removed, in response to `IsClean`.
     IsClean(bool),
-    /// To `Fetch`: the first rows, as far as they fit in a message.
+    /// As many of the requested rows as fit in a message, in order, in response to `Fetch`.
     Rows(Vec<Option<Accepted<Row>>>),
-    /// To `Size`, in bytes.
+    /// The size in bytes, in response to `Size`.
     Size(u64),
-    /// To `Cut`; `None` if the shard has fewer than two keys.
+    /// The response to `Cut`; `None` if the shard has fewer than two keys.
     Cut(Option<Cut>),
-    /// To `Wake`.
+    /// The acknowledgement of `Wake`.
     Awake,
 }
 
@@ -75,7 +75,7 @@ pub enum CopyResult {
     Promised,
 }
 
-/// Where a shard can be split.
+/// A key at which a shard can be split.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cut {
     /// The first key of the requested share.

@@ -102,9 +102,9 @@ pub enum Rejected {
 /// One step of the node that drives a move. It works under one version of the map, and a step that fails is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MoverStep {
-    /// Send its header to a quorum of the destination.
+    /// Send the destination's header to a quorum of its replicas.
     FenceDestination,
-    /// Send its header to a quorum of the source, and record the highest purge watermark in the replies.
+    /// Send the source's header to a quorum of its replicas, and record the highest purge watermark in the replies.
     FenceSource,
     /// Copy the settled rows of the range, as far as possible.
     Precopy,

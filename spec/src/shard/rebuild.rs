@@ -29,7 +29,7 @@ const ERA: u64 = 1 << 32;
 /// A rebuilt map skips this many versions, so that its claims are also newer than those that only an unreachable replica stores.
 const SKIPPED_VERSIONS: u64 = 1000;
 
-/// What a quorum of a frozen shard has reported.
+/// The state that a quorum of a frozen shard has reported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrozenShard {
     /// Its frozen fence.

@@ -52,7 +52,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         }
         let is_settled = |candidate: &&Cell<V>| {
             let agrees = |cell: &Cell<V>| {
-                name(cell) == name(candidate) && (!cell.is_outbid() || R::lacks(Flaw::MoveIgnoresPromises))
+                value_id(cell) == value_id(candidate) && (!cell.is_outbid() || R::lacks(Flaw::MoveIgnoresPromises))
             };
             is_quorum(source, missing, |node| {
                 cells.iter().any(|(from, cell)| *from == node && agrees(cell))
@@ -78,8 +78,8 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
     })
 }
 
-/// Whether enough replicas of the destination have reported, under one view, that they store a copied value or a newer one.
-/// Otherwise, the row is settled.
+/// Whether enough replicas of the destination have reported, under one view, that they store a copied value or a newer
+/// one. Otherwise, the mover must settle the row.
 pub fn is_copied<R: Rules>(destination: &ReplicaSets, stores: impl Fn(NodeId) -> bool) -> bool {
     is_quorum(destination, usize::from(R::lacks(Flaw::CopyBelowQuorum)), stores)
 }
@@ -98,6 +98,6 @@ fn is_quorum(sets: &ReplicaSets, missing: usize, counts: impl Fn(NodeId) -> bool
     sets.verdict_short_of(missing, vote) == Verdict::Reached
 }
 
-fn name<V>(cell: &Cell<V>) -> Option<(Stamp, OpId)> {
+fn value_id<V>(cell: &Cell<V>) -> Option<(Stamp, OpId)> {
     cell.accepted.as_ref().map(|held| (held.ballot, held.op))
 }

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{self, Mention, Values};
-use super::{Notes, Record, Run};
+use super::values::{self, ValueRef, Values};
+use super::{Record, RecordsInput, Run};
 use crate::layout::{Partition, View};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{
@@ -14,83 +14,83 @@ use crate::register::{
 };
 use crate::row::{Address, Guard, Row, RowKey, Swap, VersionId};
 
-/// What an attempt was told, what it said, and what was sent for it.
+/// The record of one attempt: its inputs, its outputs and the requests that were sent for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptRun {
-    /// The row it is about.
+    /// The key of the attempt's row.
     pub key: RowKey,
     /// The gate that its requests name.
     pub gate_key: Option<RowKey>,
     /// The partition of the row.
     pub partition: Partition,
-    /// The view under which it began.
+    /// The view under which the attempt started.
     pub view: View,
     /// The replicas under that view.
     pub sets: ReplicaSets,
-    /// What it was made of.
-    pub made: Made,
-    /// What happened, in order. It may stop anywhere: an attempt may die at any moment.
+    /// The kind of attempt and its arguments.
+    pub made: AttemptKind,
+    /// The events, in order. They can end at any point, because an attempt can be abandoned at any moment.
     pub events: Vec<Event>,
-    /// The values that the record mentions.
+    /// The values that the record refers to.
     pub values: Values,
 }
 
-/// What an attempt is made of.
+/// The kind of an attempt and the arguments of its constructor, from which a replay recreates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Made {
+pub enum AttemptKind {
     /// A [`Read`](crate::register::Read).
     Read {
-        /// How much of the row.
+        /// The part of the row to read.
         fetch: Fetch,
     },
     /// A [`Write`](crate::register::Write).
     Write {
-        /// What it does when it meets something newer.
+        /// The behaviour after a rejection.
         mode: WriteMode,
         /// The operation.
         op: OpId,
         /// The value.
-        content: Content<Mention>,
-        /// The time of the last stamp that may carry it.
+        content: Content<ValueRef>,
+        /// The time of the last stamp under which the value may be written, in microseconds.
         until: u64,
     },
     /// A [`Conditional`](crate::register::Conditional).
     Conditional {
         /// The operation.
         op: OpId,
-        /// The condition and the value, if the attempt lived to be told.
-        swap: Option<(Guard, Content<Mention>)>,
-        /// The time of the last stamp that may carry it.
+        /// The condition and the value; `None` if the attempt ended before they were determined.
+        swap: Option<(Guard, Content<ValueRef>)>,
+        /// The time of the last stamp under which the value may be proposed, in microseconds.
         until: u64,
     },
     /// A [`Settle`](crate::register::Settle).
     Settle,
     /// An [`Inquiry`](crate::block::Inquiry).
     Inquiry {
-        /// The row that is asked.
+        /// The row that is queried.
         owner: Address,
-        /// About this version.
+        /// The version whose liveness is in question.
         version: VersionId,
-        /// The time of the last stamp that may carry it.
+        /// The time of the last stamp under which the version may be proposed, in microseconds.
         until: u64,
     },
 }
 
-/// What happened to an attempt.
+/// One event of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Event<T = Mention> {
-    /// It was told something, and said what to do next.
+pub enum Event<T = ValueRef> {
+    /// The attempt received this input and returned this action.
     Told(Input<T>, Step<T, Outcome<T>>),
-    /// This was sent for it.
+    /// The driver sent this request to this replica.
     Sent(NodeId, Request<T>),
 }
 
-/// What an attempt was told.
-pub type Input<T = Mention> = register::Input<T>;
+/// A recorded input of an attempt.
+pub type Input<T = ValueRef> = register::Input<T>;
 
-/// How an attempt ended.
+/// The recorded outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome<T = Mention> {
+pub enum Outcome<T = ValueRef> {
     /// A read.
     Read(ReadOutcome<T>),
     /// A write.
@@ -99,53 +99,54 @@ pub enum Outcome<T = Mention> {
     Conditional(ConditionalOutcome<T>),
     /// A row was settled.
     Settle(SettleOutcome<T>),
-    /// An inquiry that found its version dead. The record proves nothing to anybody who deletes.
+    /// An inquiry found its version dead. Unlike [`Dead`](crate::block::Dead), this record does not authorise a
+    /// deletion.
     Dead,
-    /// An inquiry that found it alive.
+    /// An inquiry found its version alive in this value.
     Alive(Accepted<T>),
-    /// An inquiry that found nobody to tell.
+    /// An inquiry was inconclusive.
     Untold,
 }
 
-/// An attempt that can be written down.
+/// An attempt that can be recorded.
 pub trait Traced: Attempt<Row> {
-    /// What it was made of.
-    fn made(&self, values: &mut Values) -> Made;
-    /// Its outcome in the terms of a record.
-    fn outcome<F: FnMut(&Row) -> Mention>(outcome: &Self::Outcome, mention: &mut F) -> Outcome;
+    /// The kind of the attempt and its arguments.
+    fn made(&self, values: &mut Values) -> AttemptKind;
+    /// Converts an outcome to its recorded form.
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Self::Outcome, mention: &mut F) -> Outcome;
 }
 
 impl AttemptRun {
-    /// This is being sent for the attempt.
-    pub fn sent(&mut self, to: NodeId, asked: &Request<Row>) {
-        let request = values::request(asked, &mut |row| self.values.mention(row));
+    /// Records a request that the driver sends for the attempt.
+    pub fn sent(&mut self, to: NodeId, original: &Request<Row>) {
+        let request = values::request(original, &mut |row| self.values.mention(row));
         self.events.push(Event::Sent(to, request));
     }
 }
 
 impl<A: Traced> Run<A> for AttemptRun {
     fn record(mut self, attempt: &A) -> Record {
-        // Its change may be known only at its end.
+        // The change of a conditional write may not be determined until the attempt ends.
         self.made = attempt.made(&mut self.values);
         Record::Attempt(self)
     }
 }
 
-impl<A: Traced> Notes<A, Input<Row>> for AttemptRun {
+impl<A: Traced> RecordsInput<A, Input<Row>> for AttemptRun {
     type Heard = Input;
 
     fn hear(&mut self, input: &Input<Row>) -> Input {
         values::input(input, &mut |row| self.values.mention(row))
     }
 
-    fn note(&mut self, heard: Input, said: &Step<Row, A::Outcome>) {
+    fn note(&mut self, recorded: Input, output: &Step<Row, A::Outcome>) {
         let mut mention = |row: &Row| self.values.mention(row);
-        let said = values::step(said, &mut mention, |outcome, mention| A::outcome(outcome, mention));
-        self.events.push(Event::Told(heard, said));
+        let output = values::step(output, &mut mention, |outcome, mention| A::outcome(outcome, mention));
+        self.events.push(Event::Told(recorded, output));
     }
 }
 
-/// A change that is a [`Swap`], or will be one.
+/// A conditional change that is a [`Swap`], or that is resolved to one during the attempt.
 pub trait Guarded {
     /// The swap, if it is known.
     fn swap(&self) -> Option<&Swap>;

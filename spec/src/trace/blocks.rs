@@ -5,75 +5,75 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Notes, Record, Run};
+use super::{Record, RecordsInput, Run};
 use crate::block::{
-    Brought, Data, Dropped, Held, KeepEvent, Kept, Placed, Placing, Proposed, Pulled, Pulling, StoreStep, Storing,
-    UploadFate,
+    Data, DropOutcome, InquirySubject, Placing, PlacingStatus, PulledReference, Pulling, ReferenceState, StoreEvent,
+    StorePayload, StoreReply, StoreStep, Storing, UploadVerdict,
 };
 use crate::flaw::Rules;
 use crate::layout::{Partition, View};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::row::{Block, BlockName, BlockReference, RowKey, Upload, VersionId};
 
-/// A replica was asked to keep a block.
+/// The record of a replica serving a request to store a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeepRun {
+pub struct StoreRun {
     /// The partition of the block.
     pub partition: Partition,
     /// The block.
     pub block: BlockName,
     /// The version that refers to it.
     pub version: VersionId,
-    /// Whether the data came along.
-    pub brought: Brought,
-    /// What was done, in order. It may stop anywhere.
-    pub events: Vec<KeepEvent>,
+    /// Whether the request included the data.
+    pub brought: StorePayload,
+    /// The events, in order. They can end at any point.
+    pub events: Vec<StoreEvent>,
 }
 
-/// A replica considered to let go of a reference.
+/// The record of a replica deciding whether to drop a reference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseStep {
     /// The partition of the block.
     pub partition: Partition,
     /// The reference.
     pub reference: BlockReference,
-    /// Why it is needed no more.
+    /// The reason for dropping it.
     pub why: Release,
-    /// Whether there were more references to the block.
+    /// Whether the block had other references.
     pub others: bool,
     /// The replica's clock.
     pub now_us: u64,
-    /// What took its place.
-    pub dropped: Dropped,
+    /// The result.
+    pub dropped: DropOutcome,
 }
 
-/// Why a reference is needed no more.
+/// The reason why a reference is no longer needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// This was proved to be dead.
-    Dead(Proposed),
+    /// This version was proved dead.
+    Dead(InquirySubject),
     /// The node left the partition.
     Left,
 }
 
-/// A replica considered to delete a block's data.
+/// The record of a replica deciding whether to delete a block's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteStep {
     /// The partition of the block.
     pub partition: Partition,
     /// The block.
     pub block: BlockName,
-    /// What kept it there.
-    pub held: Held,
+    /// The state of the block's references.
+    pub held: ReferenceState,
     /// The replica's clock.
     pub now_us: u64,
-    /// How long a mark has to stand.
+    /// The minimum age of the block's mark.
     pub grace_us: u64,
-    /// What the rule said.
+    /// Whether the rule allowed the deletion.
     pub may_go: bool,
 }
 
-/// A coordinator placed a block.
+/// The record of a coordinator storing a block on a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceRun {
     /// The partition of the block.
@@ -84,60 +84,60 @@ pub struct PlaceRun {
     pub block: Block,
     /// The replicas under that view.
     pub sets: ReplicaSets,
-    /// Who answered what, and what was concluded then. It may stop anywhere.
-    pub events: Vec<(NodeId, Kept, Placed)>,
+    /// Each reply, with its sender and the resulting status. The list can end at any point.
+    pub events: Vec<(NodeId, StoreReply, PlacingStatus)>,
 }
 
-/// A new owner of a partition of blocks, or one that may lack some, pulled its references.
+/// The record of a pull of block references, by a new owner or by a replica that may be missing some.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullRun {
     /// The partition.
     pub partition: Partition,
     /// The view of the requests.
     pub view: View,
-    /// From majorities of these.
+    /// The replica sets from which a quorum must reply.
     pub sources: ReplicaSets,
-    /// What happened, in order. It may stop anywhere.
+    /// The events, in order. They can end at any point.
     pub events: Vec<PullEvent>,
 }
 
-/// What happened to a pull of references.
+/// One event of a pull of block references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullEvent {
-    /// This source reported these references, and whether it has their data; have enough answered?
+    /// A source reported these references, and whether it has their data. The flag is whether a quorum has now replied.
     Pulled(NodeId, Vec<(BlockName, VersionId, Data)>, bool),
-    /// These data were not to be had; is everything here?
+    /// These blocks could not be fetched. The flag is whether the node is nevertheless synced.
     Judged(Vec<BlockName>, bool),
-    /// What came then is left out: it has too many references.
+    /// Later events are omitted, because the record would have too many references.
     LeftOut,
 }
 
-/// A collector judged an upload by its row.
+/// The record of a garbage collector evaluating an upload's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FateStep {
+pub struct UploadVerdictStep {
     /// The row's key.
     pub key: RowKey,
     /// The row.
     pub upload: Upload,
-    /// What it says about the upload's parts.
-    pub fate: UploadFate,
+    /// The consequence for the upload's parts.
+    pub fate: UploadVerdict,
 }
 
-impl<R: Rules> Run<Storing<R>> for KeepRun {
+impl<R: Rules> Run<Storing<R>> for StoreRun {
     fn record(self, _: &Storing<R>) -> Record {
         Record::Kept(self)
     }
 }
 
-impl<R: Rules> Notes<Storing<R>, KeepEvent> for KeepRun {
-    type Heard = KeepEvent;
+impl<R: Rules> RecordsInput<Storing<R>, StoreEvent> for StoreRun {
+    type Heard = StoreEvent;
 
-    fn hear(&mut self, event: &KeepEvent) -> KeepEvent {
+    fn hear(&mut self, event: &StoreEvent) -> StoreEvent {
         *event
     }
 
-    fn note(&mut self, heard: KeepEvent, _: &StoreStep) {
-        self.events.push(heard);
+    fn note(&mut self, recorded: StoreEvent, _: &StoreStep) {
+        self.events.push(recorded);
     }
 }
 
@@ -147,15 +147,15 @@ impl<R: Rules> Run<Placing<R>> for PlaceRun {
     }
 }
 
-impl<R: Rules> Notes<Placing<R>, (NodeId, Kept)> for PlaceRun {
-    type Heard = (NodeId, Kept);
+impl<R: Rules> RecordsInput<Placing<R>, (NodeId, StoreReply)> for PlaceRun {
+    type Heard = (NodeId, StoreReply);
 
-    fn hear(&mut self, answer: &(NodeId, Kept)) -> (NodeId, Kept) {
-        *answer
+    fn hear(&mut self, reply: &(NodeId, StoreReply)) -> (NodeId, StoreReply) {
+        *reply
     }
 
-    fn note(&mut self, (from, kept): (NodeId, Kept), said: &Placed) {
-        self.events.push((from, kept, *said));
+    fn note(&mut self, (from, kept): (NodeId, StoreReply), output: &PlacingStatus) {
+        self.events.push((from, kept, *output));
     }
 }
 
@@ -169,16 +169,17 @@ impl<R: Rules> Run<Pulling<R>> for PullRun {
     }
 }
 
-impl<R: Rules> Notes<Pulling<R>, (NodeId, Vec<Pulled>)> for PullRun {
+impl<R: Rules> RecordsInput<Pulling<R>, (NodeId, Vec<PulledReference>)> for PullRun {
     type Heard = (NodeId, Vec<(BlockName, VersionId, Data)>);
 
-    fn rows((_, references): &(NodeId, Vec<Pulled>)) -> usize {
+    fn rows((_, references): &(NodeId, Vec<PulledReference>)) -> usize {
         references.len()
     }
 
-    fn hear(&mut self, (from, references): &(NodeId, Vec<Pulled>)) -> Self::Heard {
-        let told = |Pulled { reference, data }: &Pulled| (reference.block, reference.version, *data);
-        (*from, references.iter().map(told).collect())
+    fn hear(&mut self, (from, references): &(NodeId, Vec<PulledReference>)) -> Self::Heard {
+        let condense =
+            |PulledReference { reference, data }: &PulledReference| (reference.block, reference.version, *data);
+        (*from, references.iter().map(condense).collect())
     }
 
     fn note(&mut self, (from, references): Self::Heard, is_complete: &bool) {
@@ -186,7 +187,7 @@ impl<R: Rules> Notes<Pulling<R>, (NodeId, Vec<Pulled>)> for PullRun {
     }
 }
 
-impl<R: Rules> Notes<Pulling<R>, &BTreeSet<BlockName>> for PullRun {
+impl<R: Rules> RecordsInput<Pulling<R>, &BTreeSet<BlockName>> for PullRun {
     type Heard = Vec<BlockName>;
 
     fn rows(missing: &&BTreeSet<BlockName>) -> usize {

@@ -4,16 +4,16 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Notes, Record, Run};
+use super::{Record, RecordsInput, Run};
 use crate::gate::{Deletion, DeletionInput, DeletionStep};
 use crate::row::BucketId;
 
-/// A deletion, from its beginning to its end.
+/// The record of one bucket deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionRun {
     /// The bucket.
     pub bucket: BucketId,
-    /// What it was told, and what it said to do next. It may stop anywhere.
+    /// Each input, with the action that it produced. The list can end at any point.
     pub events: Vec<(DeletionInput, DeletionStep)>,
 }
 
@@ -23,14 +23,14 @@ impl Run<Deletion> for DeletionRun {
     }
 }
 
-impl Notes<Deletion, DeletionInput> for DeletionRun {
+impl RecordsInput<Deletion, DeletionInput> for DeletionRun {
     type Heard = DeletionInput;
 
     fn hear(&mut self, input: &DeletionInput) -> DeletionInput {
         *input
     }
 
-    fn note(&mut self, heard: DeletionInput, said: &DeletionStep) {
-        self.events.push((heard, *said));
+    fn note(&mut self, recorded: DeletionInput, output: &DeletionStep) {
+        self.events.push((recorded, *output));
     }
 }

@@ -9,35 +9,35 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt::{Event, Outcome};
 use super::values::{self, cell, reply, request};
-use super::{Notes, Record, Replacement, Run};
+use super::{Record, RecordsInput, Replacement, Run};
 use crate::flaw::Rules;
 use crate::layout::{Election, Layout, LayoutMark, LayoutVersion};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{Cell, ConditionalOutcome, Input, OpId, Reply, Request, Served, Step, Value};
 
-/// A layout that somebody stands for.
+/// A layout that is proposed in an election, identified by its mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Candidate(pub LayoutMark);
 
-/// A candidacy, from its beginning to its end.
+/// The record of one attempt to have a layout elected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionRun {
-    /// The number of the layout that is elected.
+    /// The layout version that the election decides.
     pub version: LayoutVersion,
     /// The electors.
     pub sets: ReplicaSets,
     /// The operation.
     pub op: OpId,
-    /// Who stands.
+    /// The proposed layout.
     pub candidate: Candidate,
-    /// What happened, in order. It may stop anywhere.
+    /// The events, in order. They can end at any point.
     pub events: Vec<Event<Candidate>>,
 }
 
 impl ElectionRun {
-    /// This is being sent for the candidacy.
-    pub fn sent(&mut self, to: NodeId, asked: &Request<Layout>) {
-        self.events.push(Event::Sent(to, request(asked, &mut Candidate::of)));
+    /// Records a request that the driver sends for the election.
+    pub fn sent(&mut self, to: NodeId, original: &Request<Layout>) {
+        self.events.push(Event::Sent(to, request(original, &mut Candidate::of)));
     }
 }
 
@@ -47,38 +47,38 @@ impl<R: Rules> Run<Election<Layout, R>> for ElectionRun {
     }
 }
 
-impl<R: Rules> Notes<Election<Layout, R>, Input<Layout>> for ElectionRun {
+impl<R: Rules> RecordsInput<Election<Layout, R>, Input<Layout>> for ElectionRun {
     type Heard = Input<Candidate>;
 
     fn hear(&mut self, input: &Input<Layout>) -> Input<Candidate> {
         values::input(input, &mut Candidate::of)
     }
 
-    fn note(&mut self, heard: Input<Candidate>, said: &Step<Layout, ConditionalOutcome<Layout>>) {
-        let said = values::step(said, &mut Candidate::of, |outcome, _| elected(outcome, Candidate::of));
-        self.events.push(Event::Told(heard, said));
+    fn note(&mut self, recorded: Input<Candidate>, output: &Step<Layout, ConditionalOutcome<Layout>>) {
+        let output = values::step(output, &mut Candidate::of, |outcome, _| elected(outcome, Candidate::of));
+        self.events.push(Event::Told(recorded, output));
     }
 }
 
 /// One step of [`serve_elector`](crate::layout::serve_elector).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectorStep {
-    /// The number of the layout that is elected.
+    /// The layout version that the election decides.
     pub version: LayoutVersion,
-    /// What was stored.
+    /// The elector's stored state before the step.
     pub cell: Cell<Candidate>,
-    /// What was asked.
+    /// The request.
     pub request: Request<Candidate>,
-    /// What the rule said.
+    /// The reply that the rule produced.
     pub reply: Reply<Candidate>,
-    /// The election as it is to be, if it changes.
+    /// The elector's new state, if it changes.
     pub changed: Option<Cell<Candidate>>,
-    /// What became of it.
+    /// Whether the change was stored.
     pub kept: Replacement,
 }
 
 impl Candidate {
-    /// This one.
+    /// The candidate that identifies `layout`.
     pub fn of(layout: &Layout) -> Self {
         Candidate(LayoutMark::of(&layout.hash()))
     }
@@ -95,11 +95,11 @@ impl Value for Candidate {
 }
 
 impl ElectorStep {
-    /// A step that was just taken.
+    /// Records a step that the elector has just taken.
     pub fn taken(
         version: LayoutVersion,
         stored: &Cell<Layout>,
-        asked: &Request<Layout>,
+        original: &Request<Layout>,
         served: &Served<Layout>,
         kept: Replacement,
     ) -> Self {
@@ -107,7 +107,7 @@ impl ElectorStep {
         ElectorStep {
             version,
             cell: cell(stored, &mut name),
-            request: request(asked, &mut name),
+            request: request(original, &mut name),
             reply: reply(&served.reply, &mut name),
             changed: served.changed.as_ref().map(|changed| cell(changed, &mut name)),
             kept,
@@ -115,7 +115,7 @@ impl ElectorStep {
     }
 }
 
-/// How a candidacy ended, in the terms of a record.
+/// Converts the outcome of an election to its recorded form.
 pub fn elected<V>(outcome: &ConditionalOutcome<V>, mut name: impl FnMut(&V) -> Candidate) -> Outcome<Candidate> {
     Outcome::Conditional(values::conditional(outcome, &mut name))
 }

@@ -2,51 +2,52 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::layout::{Footing, LayoutMark, LayoutVersion, Partition, Refusal, View};
+use crate::layout::{FencingState, LayoutMark, LayoutVersion, Partition, Refusal, View};
 use crate::row::RowKey;
 
-/// What epoch fencing was shown, and what it knew.
+/// The inputs of epoch fencing for one request: the request's view and the node's own state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shown {
-    /// The newest change of what the node knew of layouts was written at this position of its log; zero: before its life.
+pub struct FencingInput {
+    /// The log position of the last change to the node's knowledge of layouts; zero if that was before the process
+    /// started.
     pub known_at: u64,
-    /// Where the node stood.
-    pub footing: Footing,
+    /// The node's fencing state for the partition.
+    pub footing: FencingState,
     /// The view of the request.
     pub asked: View,
     /// The newest layout of the request.
     pub newest: LayoutMark,
-    /// What tells whether the node serves from its rows, if that was wanted and looked at.
+    /// The state that determines whether the node may serve its rows, if the request required that check.
     pub opened: Option<Openness>,
 }
 
-/// What [`is_open`](crate::layout::is_open) asks, beside the layout at which the node entered.
+/// The arguments of [`is_open`](crate::layout::is_open), other than the layout at which the node entered the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Openness {
     /// The newest layout for which the node is synced.
     pub synced: LayoutVersion,
-    /// The layout of entering for which its floor was raised.
+    /// The layout at which the node had entered the partition when it last adopted the purge watermarks.
     pub raised: LayoutVersion,
 }
 
-/// A request that was turned away.
+/// The reason why epoch fencing rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TurnedAway {
-    /// By the rule of epoch fencing.
+pub enum FencingRejection {
+    /// The fencing rule rejected the request's view.
     Refused(Refusal),
-    /// Its newest layout has the number of the node's own, and another content.
+    /// The request's newest layout has the same version as the node's, but different content.
     OtherLayouts,
 }
 
-/// A request about a row that epoch fencing refused.
+/// The record of a row request that epoch fencing rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedStep {
     /// The partition of the row.
     pub partition: Partition,
-    /// The row, or the first that was asked for.
+    /// The key of the row, or the first key of the requested range.
     pub key: RowKey,
-    /// What epoch fencing was shown.
-    pub shown: Shown,
-    /// What it said.
-    pub said: TurnedAway,
+    /// The inputs of epoch fencing.
+    pub shown: FencingInput,
+    /// The reason for the rejection.
+    pub said: FencingRejection,
 }

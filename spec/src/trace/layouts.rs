@@ -4,38 +4,39 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::layout::{Heard, Knowledge, LayoutVersion, News, Partition, Tiding};
+use crate::layout::{AnnouncementSet, Knowledge, LayoutDelta, LayoutUpdate, LayoutVersion, Partition};
 
-/// All that a node knows of layouts: at the beginning of its life and of each later part of its trace, and behind each
-/// gap.
+/// A snapshot of a node's knowledge of layouts. It is recorded when the process starts, at the start of each later part
+/// of the trace, and after each gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutsKnown {
-    /// The newest change was written at this position of the log; zero: before this life.
+    /// The log position of the last change; zero if that was before the process started.
     pub at: u64,
     /// The layouts, and which of them are active.
     pub knowledge: Knowledge,
-    /// Who is synced.
-    pub heard: Heard,
+    /// The nodes that have announced that they are synced.
+    pub heard: AnnouncementSet,
 }
 
-/// A node was told something of layouts that it did not know.
+/// The record of a node receiving new information about layouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutsStep {
-    /// What it was told, but for what it had heard before.
-    pub told: Tiding,
-    /// What is new by that.
-    pub news: News,
-    /// It was written at this position of the log.
+    /// The update that the node received, without the parts that it already had.
+    pub told: LayoutUpdate,
+    /// The resulting change to the node's knowledge.
+    pub news: LayoutDelta,
+    /// The log position at which the change was written.
     pub written_at: u64,
 }
 
-/// A node decided to delete what it holds of a partition.
+/// The record of a node deciding to delete its copy of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClearedStep {
     /// The partition.
     pub partition: Partition,
-    /// The rows that it stored when it had entered at this layout; nothing: the references to blocks.
+    /// The deleted rows are those stored after the node entered the partition at this layout. `None` if block
+    /// references are deleted instead.
     pub entered: Option<LayoutVersion>,
-    /// On what it knew of layouts by the change at this position of the log.
+    /// The log position of the last change to the node's knowledge of layouts.
     pub known_at: u64,
 }

@@ -14,13 +14,13 @@ mod blocks;
 mod deletion;
 mod election;
 mod fencing;
-mod forgetting;
 mod layouts;
 mod pages;
+mod purge;
+mod recorder;
 mod scans;
 mod traced;
 mod values;
-mod watched;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,181 +32,215 @@ use crate::register::{Cell, Reply, Request, Served};
 use crate::row::{Row, RowKey};
 use crate::stamp::Stamp;
 
-pub use attempt::{AttemptRun, Event, Guarded, Input, Made, Outcome, Traced};
-pub use blocks::{DeleteStep, FateStep, KeepRun, PlaceRun, PullEvent, PullRun, Release, ReleaseStep};
+pub use attempt::{AttemptKind, AttemptRun, Event, Guarded, Input, Outcome, Traced};
+pub use blocks::{DeleteStep, PlaceRun, PullEvent, PullRun, Release, ReleaseStep, StoreRun, UploadVerdictStep};
 pub use deletion::DeletionRun;
 pub use election::{Candidate, ElectionRun, ElectorStep, elected};
-pub use fencing::{Openness, RefusedStep, Shown, TurnedAway};
-pub use forgetting::{ForgottenRow, Grounds, JudgedRow, JudgedStep, RaisedFloor, ReportStep};
+pub use fencing::{FencingInput, FencingRejection, Openness, RefusedStep};
 pub use layouts::{ClearedStep, LayoutsKnown, LayoutsStep};
 pub use pages::{
-    ListingEvent, ListingRun, Omitted, Shape, SyncEvent, SyncInput, SyncRun, listing_step, pulled, scanned, sync_step,
-    told,
+    ListingEvent, ListingRun, Omitted, Shape, SyncEvent, SyncInput, SyncRun, listing_step, pulled, scanned, sync_reply,
+    sync_step,
 };
+pub use purge::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedFloor, ReportStep};
+pub use recorder::{Recorded, RecordsInput, Run, Sink};
 pub use scans::{PageOf, PageStep, Reading};
-pub use values::{Borrowed, Mention, Values, accepted, cell, conditional, content, input, reply, request, step};
-pub use watched::{Notes, Run, Sink, Watched};
+pub use values::{Borrowed, ValueRef, Values, accepted, cell, conditional, content, input, reply, request, step};
 
-pub use crate::block::{KeepEvent, Placed};
+pub use crate::block::{PlacingStatus, StoreEvent};
 pub use crate::gate::DeletionInput;
 
-/// How a file of a trace begins. The last byte is the version of what follows.
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::AttemptKind as Made;
+#[doc(hidden)]
+pub use self::FencingInput as Shown;
+#[doc(hidden)]
+pub use self::FencingRejection as TurnedAway;
+#[doc(hidden)]
+pub use self::PurgeContext as Grounds;
+#[doc(hidden)]
+pub use self::PurgeDecision as JudgedRow;
+#[doc(hidden)]
+pub use self::PurgeDecisionStep as JudgedStep;
+#[doc(hidden)]
+pub use self::PurgedRow as ForgottenRow;
+#[doc(hidden)]
+pub use self::Recorded as Watched;
+#[doc(hidden)]
+pub use self::RecordsInput as Notes;
+#[doc(hidden)]
+pub use self::RowCommit as Aftermath;
+#[doc(hidden)]
+pub use self::RowContext as Circumstances;
+#[doc(hidden)]
+pub use self::StoreRun as KeepRun;
+#[doc(hidden)]
+pub use self::UploadVerdictStep as FateStep;
+#[doc(hidden)]
+pub use self::ValueRef as Mention;
+#[doc(hidden)]
+pub use self::sync_reply as told;
+#[doc(hidden)]
+pub use crate::block::{KeepEvent, Placed};
+
+/// The first bytes of a trace file. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"TRELTRC\x08";
 
-/// One entry of a trace. Behind a [`Record::Row`] comes its [`Aftermath`].
+/// One entry of a trace. Each [`Record::Row`] is followed by its [`RowCommit`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record<S = RowStep> {
-    /// The first of every part of a trace.
+    /// The first record of every part of a trace.
     Opened(Opened),
-    /// So many records were left out here, because the recorder had fallen behind or could not write.
+    /// This many records were dropped here, because the recorder fell behind or could not write.
     Lost(u64),
     /// A replica applied the rule to a row.
     Row(S),
     /// A coordinator ran an attempt.
     Attempt(AttemptRun),
-    /// The node stopped in order: nothing is missing at the end.
+    /// The node shut down cleanly, so no record is missing at the end.
     Closed,
-    /// A sync took a row in that other nodes hold: what it was before says nothing about what it is now.
+    /// A sync stored a row from other nodes. The row's new state does not follow from its earlier records.
     Copied {
         /// The partition of the row.
         partition: Partition,
-        /// The layout at which the node entered it.
+        /// The layout at which the node entered the partition.
         entered: LayoutVersion,
-        /// The row.
+        /// The row's key.
         key: RowKey,
     },
-    /// A replica forgot the tombstone of a row.
-    Forgotten(ForgottenRow),
-    /// A replica reported what it holds, so that others may forget tombstones.
+    /// A replica purged the tombstone of a row.
+    Forgotten(PurgedRow),
+    /// A replica reported the ballots of rows, so that their tombstones can be purged.
     Reported(ReportStep),
-    /// Tombstone GC judged what replicas reported.
-    Judged(JudgedStep),
-    /// A sync raised a replica's floor.
+    /// The garbage collector decided from the reports which tombstones to purge.
+    Judged(PurgeDecisionStep),
+    /// A sync raised a replica's purge watermark.
     Raised(RaisedFloor),
     /// A coordinator listed a range of rows.
     Listing(ListingRun),
     /// A new owner of a partition synced its rows.
     Sync(SyncRun),
-    /// A coordinator stood for election with a layout.
+    /// A coordinator proposed a layout for election.
     Election(ElectionRun),
-    /// An elector answered.
+    /// An elector served a request.
     Elector(ElectorStep),
     /// A coordinator deleted a bucket.
     Deletion(DeletionRun),
-    /// A replica turned a request away.
+    /// Epoch fencing rejected a request.
     Refused(RefusedStep),
-    /// What a node knows of layouts.
+    /// A snapshot of the node's knowledge of layouts.
     Known(LayoutsKnown),
-    /// A node was told something new of layouts.
+    /// The node received new information about layouts.
     Layouts(LayoutsStep),
-    /// A node deletes what it holds of a partition.
+    /// The node decided to delete its copy of a partition.
     Cleared(ClearedStep),
-    /// A replica showed a page of rows.
+    /// A replica returned a page of rows.
     Page(PageStep),
-    /// A replica was asked to keep a block.
-    Kept(KeepRun),
-    /// A replica considered to let go of a reference to a block.
+    /// A replica served a request to store a block.
+    Kept(StoreRun),
+    /// A replica decided whether to drop a reference to a block.
     Released(ReleaseStep),
-    /// A replica considered to delete a block's data.
+    /// A replica decided whether to delete a block's data.
     Deleted(DeleteStep),
-    /// A coordinator placed a block.
+    /// A coordinator sent a block to its replicas.
     Placed(PlaceRun),
     /// A new owner of a partition of blocks pulled its references.
     Pulled(PullRun),
-    /// A collector judged an upload.
-    Fate(FateStep),
+    /// The garbage collector evaluated an upload.
+    Fate(UploadVerdictStep),
 }
 
-/// Whose trace it is.
+/// The header of one part of a trace, which identifies its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opened {
     /// The node.
     pub node: NodeId,
-    /// Drawn at every start of the node's process.
+    /// The ID of the process, chosen at random at every start.
     pub life: u64,
-    /// Parts of one life are numbered from zero.
+    /// The number of this part within the process's trace, from zero.
     pub part: u32,
 }
 
-/// One step of [`serve_row`](crate::peer::serve_row). It is written down before the driver goes on, while keys and values
-/// can be borrowed.
+/// One step of [`serve_row`](crate::peer::serve_row). It is recorded before the driver continues, so it can borrow its
+/// keys and values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowStep<K = RowKey, T = Values> {
     /// The partition of the row.
     pub partition: Partition,
-    /// The layout at which the node entered it.
+    /// The layout at which the node entered the partition.
     pub entered: LayoutVersion,
     /// The view under which the request was admitted.
     pub view: View,
-    /// What epoch fencing was shown.
-    pub shown: Shown,
-    /// The row.
+    /// The inputs of epoch fencing.
+    pub shown: FencingInput,
+    /// The row's key.
     pub key: K,
     /// The gate that the request named.
     pub gate_key: Option<K>,
-    /// What was stored.
-    pub cell: Cell<Mention>,
-    /// The partition's floor.
+    /// The row's state before the step.
+    pub cell: Cell<ValueRef>,
+    /// The partition's purge watermark.
     pub floor: Stamp,
     /// The gate as it was stored.
     pub gate: GateState,
     /// The replica's clock.
     pub now_us: u64,
-    /// How far ahead of it a new stamp may be.
+    /// How far a new stamp may be ahead of that clock.
     pub skew_us: u64,
-    /// What was asked.
-    pub request: Request<Mention>,
-    /// What the rule said.
-    pub reply: Reply<Mention>,
-    /// The row as it is to be, if it changes.
-    pub changed: Option<Cell<Mention>>,
-    /// The values that the record mentions.
+    /// The request.
+    pub request: Request<ValueRef>,
+    /// The reply that the rule produced.
+    pub reply: Reply<ValueRef>,
+    /// The row's new state, if it changes.
+    pub changed: Option<Cell<ValueRef>>,
+    /// The values that the record refers to.
     pub values: T,
 }
 
-/// What followed a step.
+/// The storage result of a [`RowStep`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Aftermath {
-    /// What became of the row.
+pub struct RowCommit {
+    /// Whether the change was stored.
     pub kept: Replacement,
-    /// Every change up to this position of the node's log was durable, by what the log had told.
+    /// The position up to which the node's log had reported all changes as durable.
     pub durable: u64,
 }
 
-/// What became of a row.
+/// Whether the change that a rule produced was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replacement {
-    /// The rule left it as it was.
+    /// The rule did not change the row.
     AsItWas,
-    /// The store took the change, which is durable once the log is up to this position.
+    /// The store wrote the change at this log position.
     Replaced(u64),
-    /// The store did not take the change, and no reply was sent.
+    /// The store rejected the change, and no reply was sent.
     NotTaken,
 }
 
-/// Where a step was taken, and when.
+/// The context in which a replica served a request for a row.
 #[derive(Clone, Copy, Debug)]
-pub struct Circumstances<'a> {
-    /// What epoch fencing said.
+pub struct RowContext<'a> {
+    /// The result of epoch fencing.
     pub admitted: Admitted,
-    /// What it was shown.
-    pub shown: Shown,
-    /// The row.
+    /// The inputs of epoch fencing.
+    pub shown: FencingInput,
+    /// The row's key.
     pub key: &'a [u8],
     /// The gate that the request named.
     pub gate_key: Option<&'a [u8]>,
     /// The replica's clock.
     pub now_us: u64,
-    /// How far ahead of it a new stamp may be.
+    /// How far a new stamp may be ahead of that clock.
     pub skew_us: u64,
 }
 
 impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
-    /// A step that was just taken.
+    /// Records a step that the replica has just taken.
     pub fn taken(
-        at: Circumstances<'a>,
+        at: RowContext<'a>,
         stored: &'a StoredRow<Row>,
-        asked: &'a Request<Row>,
+        original: &'a Request<Row>,
         served: &'a Served<Row>,
     ) -> Self {
         let mut values = Borrowed::default();
@@ -224,7 +258,7 @@ impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
             gate: stored.gate,
             now_us: at.now_us,
             skew_us: at.skew_us,
-            request: request(asked, &mut mention),
+            request: request(original, &mut mention),
             reply: reply(&served.reply, &mut mention),
             changed: changed.map(|changed| cell(changed, &mut mention)),
             values,

@@ -9,31 +9,31 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::values::{accepted, cell, reply, request};
-use super::{Notes, Record, Run};
+use super::{Record, RecordsInput, Run};
 use crate::digest::leaves::Extent;
 use crate::flaw::Rules;
 use crate::layout::{Announcement, Partition, Pulled, Sources, Sync, SyncInput as Input, SyncStep, View};
-use crate::listing::{Counted, Listing, ListingStep, Page, Scanned};
+use crate::listing::{Listing, ListingStep, Page, ReplyFilter, Scanned};
 use crate::quorum::{NodeId, ReplicaSets};
-use crate::register::{Accepted, Ask, Cell, Reply, Value};
+use crate::register::{Accepted, Cell, Reply, RoundRequest, Value};
 use crate::row::{Row, RowKey, Summary};
 
-/// A value of which a record has only what rules ask about it.
+/// A placeholder for a value, which preserves only the properties that the rules depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Omitted {
-    /// Its inline body was not there.
+    /// The value has an inline body, which was not included.
     Head,
-    /// Its inline body was there.
+    /// The value has an inline body, which was included.
     WithBody,
-    /// It has no inline body.
+    /// The value has no inline body.
     Whole,
-    /// It is a gate.
+    /// The value is a gate or a fence, which [keeps its stamp](Value::keeps_stamp).
     Gate,
 }
 
-/// Values of which a page is made.
+/// A value that can appear in a recorded page.
 pub trait Shape: Value {
-    /// What rules ask about this value.
+    /// The placeholder for this value.
     fn shape(&self) -> Omitted;
 }
 
@@ -49,60 +49,59 @@ impl Shape for Summary {
     }
 }
 
-/// One page of a listing, from its beginning to its end.
+/// The record of one page of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingRun {
     /// The partition of the rows.
     pub partition: Partition,
-    /// The view under which it ran.
+    /// The view under which the listing ran.
     pub view: View,
     /// The replicas under that view.
     pub sets: ReplicaSets,
-    /// Which answers counted.
-    pub counted: Counted,
+    /// The replies that counted towards the quorum.
+    pub counted: ReplyFilter,
     /// The first key, inclusive.
     pub from: RowKey,
     /// The end, exclusive.
     pub to: RowKey,
-    /// At most so many rows were asked for.
+    /// The maximum number of rows requested.
     pub limit: u32,
-    /// What happened, in order. It may stop anywhere.
+    /// The events, in order. They can end at any point.
     pub events: Vec<ListingEvent>,
 }
 
-/// What happened to a listing.
+/// One event of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListingEvent {
-    /// This replica was asked.
+    /// The request was sent to this replica.
     Asked(NodeId),
-    /// It answered, and the listing said what to do next.
+    /// This replica replied, and the listing returned this step.
     Scanned(NodeId, Scanned<RowKey, Omitted>, ListingStep<RowKey, Omitted>),
-    /// What came then is left out: it has too many rows.
+    /// Later events are omitted, because the record would have too many rows.
     LeftOut,
 }
 
-/// The sync of a partition's rows at a new owner, or of some of them at one that may lack them, from its beginning to its
-/// end.
+/// The record of one sync of a partition's rows, by a new owner or by a replica that may be missing some.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncRun {
-    /// Whom it pulled from, and under which view.
+    /// The replicas that the sync pulled from, and its view.
     pub sources: Sources,
-    /// How much of the partition it is about.
+    /// The part of the partition that was synced.
     pub extent: Extent,
-    /// What happened, in order. It may stop anywhere.
+    /// The events, in order. They can end at any point.
     pub events: Vec<SyncEvent>,
 }
 
-/// What happened to a sync.
+/// One event of a sync.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncEvent {
-    /// It was told something, and said what to do next.
+    /// The sync received this input and returned this action.
     Told(SyncInput, SyncStep<RowKey, Omitted, Announcement>),
-    /// What came then is left out: it has too many rows.
+    /// Later events are omitted, because the record would have too many rows.
     LeftOut,
 }
 
-/// What a sync was told.
+/// A recorded input of a sync.
 pub type SyncInput = Input<RowKey, Omitted>;
 
 impl<V: Shape, R: Rules> Run<Listing<RowKey, V, R>> for ListingRun {
@@ -115,20 +114,20 @@ impl<V: Shape, R: Rules> Run<Listing<RowKey, V, R>> for ListingRun {
     }
 }
 
-impl<V: Shape, R: Rules> Notes<Listing<RowKey, V, R>, (NodeId, Scanned<RowKey, V>)> for ListingRun {
+impl<V: Shape, R: Rules> RecordsInput<Listing<RowKey, V, R>, (NodeId, Scanned<RowKey, V>)> for ListingRun {
     type Heard = (NodeId, Scanned<RowKey, Omitted>);
 
-    fn rows((_, answer): &(NodeId, Scanned<RowKey, V>)) -> usize {
-        answer.rows.len()
+    fn rows((_, reply): &(NodeId, Scanned<RowKey, V>)) -> usize {
+        reply.rows.len()
     }
 
-    fn hear(&mut self, (from, answer): &(NodeId, Scanned<RowKey, V>)) -> Self::Heard {
-        (*from, scanned(answer))
+    fn hear(&mut self, (from, reply): &(NodeId, Scanned<RowKey, V>)) -> Self::Heard {
+        (*from, scanned(reply))
     }
 
-    fn note(&mut self, (from, answer): Self::Heard, said: &ListingStep<RowKey, V>) {
+    fn note(&mut self, (from, reply): Self::Heard, output: &ListingStep<RowKey, V>) {
         self.events
-            .push(ListingEvent::Scanned(from, answer, listing_step(said)));
+            .push(ListingEvent::Scanned(from, reply, listing_step(output)));
     }
 }
 
@@ -142,7 +141,7 @@ impl<R: Rules> Run<Sync<RowKey, Row, R>> for SyncRun {
     }
 }
 
-impl<R: Rules> Notes<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRun {
+impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRun {
     type Heard = SyncInput;
 
     fn rows(input: &Input<RowKey, Row>) -> usize {
@@ -157,20 +156,21 @@ impl<R: Rules> Notes<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRun {
             Input::Raised => Input::Raised,
             Input::Copied(blocked) => Input::Copied(blocked.clone()),
             Input::Again(stamp) => Input::Again(*stamp),
-            Input::Reply(round, from, reply) => Input::Reply(*round, *from, told(reply)),
+            Input::Reply(round, from, reply) => Input::Reply(*round, *from, sync_reply(reply)),
             Input::Patience => Input::Patience,
             Input::Gated(row) => Input::Gated(*row),
             Input::Rerouted => Input::Rerouted,
         }
     }
 
-    fn note(&mut self, heard: SyncInput, said: &SyncStep<RowKey, Row>) {
-        self.events.push(SyncEvent::Told(heard, sync_step(said, Omitted::of)));
+    fn note(&mut self, recorded: SyncInput, output: &SyncStep<RowKey, Row>) {
+        self.events
+            .push(SyncEvent::Told(recorded, sync_step(output, Omitted::of)));
     }
 }
 
 impl Omitted {
-    /// What rules ask about this value.
+    /// The placeholder for this row.
     pub fn of(row: &Row) -> Self {
         match (row.keeps_stamp(), row.is_whole(), row.has_body()) {
             (true, _, _) => Omitted::Gate,
@@ -199,7 +199,7 @@ impl Value for Omitted {
     }
 }
 
-/// An answer to a scan without its values.
+/// Omits the values from a reply to a scan.
 pub fn scanned<V: Shape>(of: &Scanned<RowKey, V>) -> Scanned<RowKey, Omitted> {
     Scanned {
         rows: of.rows.iter().map(row).collect(),
@@ -208,7 +208,7 @@ pub fn scanned<V: Shape>(of: &Scanned<RowKey, V>) -> Scanned<RowKey, Omitted> {
     }
 }
 
-/// What a listing said, without its values.
+/// Omits the values from a step of a listing.
 pub fn listing_step<V: Shape>(of: &ListingStep<RowKey, V>) -> ListingStep<RowKey, Omitted> {
     match of {
         ListingStep::Wait => ListingStep::Wait,
@@ -225,7 +225,7 @@ pub fn listing_step<V: Shape>(of: &ListingStep<RowKey, V>) -> ListingStep<RowKey
     }
 }
 
-/// An answer to a pull without its values.
+/// Omits the values from a reply to a pull.
 pub fn pulled(of: &Pulled<RowKey, Row>) -> Pulled<RowKey, Omitted> {
     let row = |(key, held): &(RowKey, Cell<Row>)| (key.clone(), cell(held, &mut Omitted::of));
     Pulled {
@@ -235,12 +235,12 @@ pub fn pulled(of: &Pulled<RowKey, Row>) -> Pulled<RowKey, Omitted> {
     }
 }
 
-/// A reply to a sync without its value.
-pub fn told(of: &Reply<Row>) -> Reply<Omitted> {
+/// Omits the value from a register reply that a sync received.
+pub fn sync_reply(of: &Reply<Row>) -> Reply<Omitted> {
     reply(of, &mut Omitted::of)
 }
 
-/// What a sync said, without values.
+/// Omits the values from a step of a sync.
 pub fn sync_step<V: Value>(
     of: &SyncStep<RowKey, V>,
     mut replace: impl FnMut(&V) -> Omitted,
@@ -257,7 +257,7 @@ pub fn sync_step<V: Value>(
             SyncStep::Copy(rows.iter().map(row).collect())
         }
         SyncStep::Ask(key, ask) => {
-            let ask = Ask {
+            let ask = RoundRequest {
                 round: ask.round,
                 audience: ask.audience,
                 request: request(&ask.request, &mut replace),

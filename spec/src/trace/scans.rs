@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::fencing::Shown;
+use super::fencing::FencingInput;
 use super::pages::{Omitted, Shape};
 use super::values::cell;
 use crate::digest::leaves::Extent;
@@ -16,35 +16,35 @@ use crate::register::Cell;
 use crate::row::RowKey;
 use crate::stamp::Stamp;
 
-/// One page of rows.
+/// The record of a replica returning one page of rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageStep {
     /// The partition of the rows.
     pub partition: Partition,
-    /// The layout at which the node entered it.
+    /// The layout at which the node entered the partition.
     pub entered: LayoutVersion,
-    /// The view under which the request was admitted, when the rows had been read.
+    /// The view under which the request was admitted, after the rows had been read.
     pub view: View,
-    /// What epoch fencing was shown then.
-    pub shown: Shown,
-    /// Every change up to this position of the node's log was durable before the rows were read, by what the log had told.
+    /// The inputs of epoch fencing at that time.
+    pub shown: FencingInput,
+    /// The position up to which the node's log had reported all changes as durable before the rows were read.
     pub durable: u64,
     /// The first key.
     pub from: RowKey,
-    /// At most so many rows.
+    /// The maximum number of rows.
     pub limit: u32,
-    /// What was asked, and what was said beside the rows.
+    /// The kind of request, and the rest of the reply.
     pub of: PageOf,
     /// The rows that were read.
     pub cells: Vec<(RowKey, Cell<Omitted>)>,
-    /// The first key that was not looked at, if the range goes on.
+    /// The first key that was not scanned; `None` at the end of the range.
     pub bound: Option<RowKey>,
 }
 
-/// For whom a page is.
+/// The kind of request for which a page was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PageOf {
-    /// For a listing.
+    /// A scan for a listing.
     Scan {
         /// The end, exclusive.
         to: RowKey,
@@ -52,31 +52,31 @@ pub enum PageOf {
         gate_key: Option<RowKey>,
         /// The gate as it was stored.
         gate: GateState,
-        /// The ballots of the rows that were shown, in their order.
+        /// The ballots of the returned rows, in order.
         told: Vec<Stamp>,
     },
-    /// For a node that syncs: it is told all that was read.
+    /// A pull for a sync, which receives every row that was read.
     Pull {
-        /// How much of the partition.
+        /// The requested part of the partition.
         extent: Extent,
-        /// The partition's floor.
+        /// The partition's purge watermark.
         floor: Stamp,
     },
 }
 
-/// When a page was read, and by what right it is shown.
+/// The context in which a replica read a page.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
-    /// Every change up to this position was durable before.
+    /// The log position up to which all changes were durable before the read.
     pub durable: u64,
-    /// What epoch fencing said afterwards.
+    /// The result of epoch fencing after the read.
     pub admitted: Admitted,
-    /// What it was shown.
-    pub shown: Shown,
+    /// The inputs of epoch fencing.
+    pub shown: FencingInput,
 }
 
 impl PageStep {
-    /// A page that was just read.
+    /// Records a page that the replica has just read.
     pub fn read<'a, V: Shape + 'a>(
         at: Reading,
         from: RowKey,

@@ -8,35 +8,36 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::register::{Accepted, Ask, Cell, ConditionalOutcome, Content, Input, Reply, Request, Step, Value};
+use crate::register::{Accepted, Cell, ConditionalOutcome, Content, Input, Reply, Request, RoundRequest, Step, Value};
 use crate::row::{Blob, Row};
 
-/// The place of a value.
+/// A reference to one of a record's [`Values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Mention {
-    /// Which of the record's values it is.
+pub struct ValueRef {
+    /// The index of the value.
     pub value: u32,
-    /// Whether its inline body was there, if it has one.
+    /// Whether the value was complete: it included its inline body, or has none.
     pub whole: bool,
 }
 
-/// The heads of the values that a record mentions.
+/// The distinct values that a record refers to, without their inline bodies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Values(Vec<Row>);
 
 impl Values {
-    /// The mention of a value, which is kept if it is new.
-    pub fn mention(&mut self, row: &Row) -> Mention {
+    /// Returns a reference to `row`, and adds its head if it is new.
+    pub fn mention(&mut self, row: &Row) -> ValueRef {
         let known = self.0.iter().position(|known| known.has_same_head(row));
         let value = known.unwrap_or_else(|| {
             self.0.push(row.head());
             self.0.len() - 1
         });
-        place(value, row)
+        value_ref(value, row)
     }
 
-    /// The value that is mentioned, with an empty body in the place of the one it had; nothing if there is none.
-    pub fn get(&self, mention: Mention) -> Option<Row> {
+    /// Resolves a reference; `None` if it is out of range. If the inline body was present, an empty one stands in for
+    /// it.
+    pub fn get(&self, mention: ValueRef) -> Option<Row> {
         let mut row = self.0.get(usize::try_from(mention.value).ok()?)?.clone();
         if mention.whole && !row.is_whole() {
             row.attach(Blob::from(&[][..]));
@@ -45,19 +46,19 @@ impl Values {
     }
 }
 
-/// The same while its rows are borrowed: they are written as [`Values`] are read.
+/// Like [`Values`], but borrows its rows. It is serialised in the same format.
 #[derive(Clone, Debug, Default)]
 pub struct Borrowed<'a>(Vec<&'a Row>);
 
 impl<'a> Borrowed<'a> {
-    /// The mention of a value, which is kept if it is new.
-    pub fn mention(&mut self, row: &'a Row) -> Mention {
+    /// Returns a reference to `row`, and adds the row if it is new.
+    pub fn mention(&mut self, row: &'a Row) -> ValueRef {
         let known = self.0.iter().position(|known| known.has_same_head(row));
         let value = known.unwrap_or_else(|| {
             self.0.push(row);
             self.0.len() - 1
         });
-        place(value, row)
+        value_ref(value, row)
     }
 }
 
@@ -67,7 +68,7 @@ impl Serialize for Borrowed<'_> {
     }
 }
 
-/// A row that is written without its inline body.
+/// A row that is serialised without its inline body.
 struct Head<'a>(&'a Row);
 
 impl Serialize for Head<'_> {
@@ -80,14 +81,14 @@ impl Serialize for Head<'_> {
     }
 }
 
-fn place(value: usize, row: &Row) -> Mention {
-    Mention {
+fn value_ref(value: usize, row: &Row) -> ValueRef {
+    ValueRef {
         value: u32::try_from(value).unwrap_or(u32::MAX),
         whole: row.is_whole(),
     }
 }
 
-/// The content with its value replaced.
+/// Maps the value in a [`Content`] with `replace`.
 pub fn content<'a, V, W>(of: &'a Content<V>, replace: &mut impl FnMut(&'a V) -> W) -> Content<W> {
     match of {
         Content::Value(value) => Content::Value(replace(value)),
@@ -95,7 +96,7 @@ pub fn content<'a, V, W>(of: &'a Content<V>, replace: &mut impl FnMut(&'a V) -> 
     }
 }
 
-/// The same of what was accepted.
+/// Maps the value in an [`Accepted`] with `replace`.
 pub fn accepted<'a, V, W>(of: &'a Accepted<V>, replace: &mut impl FnMut(&'a V) -> W) -> Accepted<W> {
     Accepted {
         ballot: of.ballot,
@@ -105,7 +106,7 @@ pub fn accepted<'a, V, W>(of: &'a Accepted<V>, replace: &mut impl FnMut(&'a V) -
     }
 }
 
-/// The same of a row.
+/// Maps the value in a [`Cell`] with `replace`.
 pub fn cell<'a, V, W>(of: &'a Cell<V>, replace: &mut impl FnMut(&'a V) -> W) -> Cell<W> {
     Cell {
         promised: of.promised,
@@ -113,7 +114,7 @@ pub fn cell<'a, V, W>(of: &'a Cell<V>, replace: &mut impl FnMut(&'a V) -> W) -> 
     }
 }
 
-/// The same of a request.
+/// Maps the value in a [`Request`] with `replace`.
 pub fn request<'a, V, W>(of: &'a Request<V>, replace: &mut impl FnMut(&'a V) -> W) -> Request<W> {
     match of {
         Request::Read(fetch) => Request::Read(*fetch),
@@ -127,7 +128,7 @@ pub fn request<'a, V, W>(of: &'a Request<V>, replace: &mut impl FnMut(&'a V) -> 
     }
 }
 
-/// The same of a reply.
+/// Maps the value in a [`Reply`] with `replace`.
 pub fn reply<'a, V, W>(of: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -> Reply<W> {
     match of {
         Reply::Row { accepted: held } => Reply::Row {
@@ -144,19 +145,19 @@ pub fn reply<'a, V, W>(of: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -
     }
 }
 
-/// The same of what an attempt is told.
+/// Maps the value in an [`Input`] with `replace`.
 pub fn input<'a, V, W>(of: &'a Input<V>, replace: &mut impl FnMut(&'a V) -> W) -> Input<W> {
     match of {
         Input::Start(stamp) => Input::Start(*stamp),
         Input::Again(stamp) => Input::Again(*stamp),
-        Input::Reply(round, from, said) => Input::Reply(*round, *from, reply(said, replace)),
+        Input::Reply(round, from, response) => Input::Reply(*round, *from, reply(response, replace)),
         Input::Patience => Input::Patience,
         Input::View(sets) => Input::View(sets.clone()),
         Input::Deadline => Input::Deadline,
     }
 }
 
-/// The same of the outcome of a conditional write.
+/// Maps the value in a [`ConditionalOutcome`] with `replace`.
 pub fn conditional<'a, V, W>(
     of: &'a ConditionalOutcome<V>,
     replace: &mut impl FnMut(&'a V) -> W,
@@ -172,7 +173,7 @@ pub fn conditional<'a, V, W>(
     }
 }
 
-/// The same of a step; `end` is for its outcome.
+/// Maps the value in a [`Step`] with `replace`, and its outcome with `end`.
 pub fn step<'a, V, W, O, P, F: FnMut(&'a V) -> W>(
     of: &'a Step<V, O>,
     replace: &mut F,
@@ -180,7 +181,7 @@ pub fn step<'a, V, W, O, P, F: FnMut(&'a V) -> W>(
 ) -> Step<W, P> {
     match of {
         Step::Wait => Step::Wait,
-        Step::Ask(ask) => Step::Ask(Ask {
+        Step::Ask(ask) => Step::Ask(RoundRequest {
             round: ask.round,
             audience: ask.audience,
             request: request(&ask.request, replace),

@@ -100,7 +100,7 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Update<P, C> {
             UpdateKind::Activate => pending.map(|version| Content::Value(version.clone().with_state(State::Live))),
             UpdateKind::Abort => pending.map(|_| Content::Tombstone),
             UpdateKind::Retract => row.is_none().then_some(Content::Tombstone),
-            // The copy is pending, so a replica that lacks the row cannot mistake it for the version as it was created.
+            // The copy is pending, so a replica without the row cannot mistake it for the version as it was created.
             UpdateKind::SetCurrent(expected, newest) => (ballot_of(row) == *expected).then(|| match newest {
                 Some(version) => Content::Value(version.clone().with_state(State::Pending)),
                 None => Content::Tombstone,

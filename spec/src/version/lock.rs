@@ -27,7 +27,7 @@ pub enum Mode {
 /// A retention period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Retention {
-    /// Who can override the period.
+    /// The mode, which determines whether the period can be bypassed.
     pub mode: Mode,
     /// When the period expires, in milliseconds since the Unix epoch.
     pub until_ms: u64,
@@ -36,7 +36,7 @@ pub struct Retention {
 /// The retention that a bucket applies to new versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DefaultRetention {
-    /// Who can override the period.
+    /// The mode, which determines whether the period can be bypassed.
     pub mode: Mode,
     /// The length of the period, in milliseconds.
     pub period_ms: u64,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lock::{DefaultRetention, Lock};
-use crate::block::Names;
+use crate::block::RefersToBlocks;
 use crate::flaw::{Flaw, Rules};
 use crate::register::{Accepted, Content, OpId, Value};
 use crate::stamp::Stamp;
@@ -206,7 +206,7 @@ impl<P: Value> Value for Version<P> {
     }
 }
 
-impl<P: Names> Names for Version<P> {
+impl<P: RefersToBlocks> RefersToBlocks for Version<P> {
     fn names(&self, version: crate::row::VersionId) -> bool {
         self.body.object().is_some_and(|object| object.names(version))
     }

@@ -43,7 +43,10 @@ fn run<T, O>(
 ) -> Step<(), O> {
     let mut step = machine.on(Input::Start);
     for input in inputs {
-        assert!(!matches!(step, Step::Done(_)), "it finished before its last input");
+        assert!(
+            !matches!(step, Step::Done(_)),
+            "the machine finished before its last input"
+        );
         step = machine.on(input);
     }
     step

@@ -19,99 +19,103 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Placement;
-use super::demand::{AssignError, Demand, Past};
-use super::problem::{Fate, Problem, Share};
+use super::problem::{Constraints, Mobility, Problem};
+use super::requirements::{AssignError, History, Requirements};
 use crate::layout::table::Partition;
 use crate::quorum::NodeId;
 
-/// Proof that a placement was checked. There is no other way to get one than [`check`].
+/// Proof that a placement is valid and optimal. Only [`check`] creates one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verified<'a> {
     placement: &'a Placement,
     moves: u64,
 }
 
-/// What is wrong with a placement, or not proven.
+/// The reason why a placement is invalid, or not proven to be optimal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Violation {
-    /// The demand itself cannot be met.
+    /// The requirements themselves are invalid or cannot be met.
     Demand(AssignError),
-    /// It has not as many partitions as asked for.
+    /// The placement has this number of partitions, which is not the required one.
     Partitions(usize),
-    /// The partitions that are left as they were are not the ones named, or one is not as it was.
+    /// The proof lists the wrong partitions as unchanged, or a partition that must stay unchanged has moved.
     Left,
-    /// The partition is not on as many storage nodes as asked for, named in order.
+    /// The partition's replicas are not the required number of distinct storage nodes in order of ID.
     Replicas(Partition),
-    /// The partition is on a node that it may not have.
+    /// The partition is on a node that is barred from it.
     Barred(Partition),
     /// The partition is in too few zones.
     Zones(Partition),
-    /// The node is to hold more than it can.
+    /// The node is assigned more than its capacity.
     TooMuch(NodeId),
-    /// Partitions could be larger, for all that the bottleneck tells.
+    /// The bottleneck does not prove that the partition size is maximal.
     Size,
-    /// Moves could be fewer: at these prices there is a cheaper set for the partition.
+    /// The moves are not proven to be minimal, because the partition has a cheaper set of nodes at the given prices.
     Moves(Partition),
-    /// Moves could be fewer: the node has a price, but it is not full.
+    /// The moves are not proven to be minimal, because the node has a price but is not full.
     Price(NodeId),
 }
 
 impl<'a> Verified<'a> {
-    /// The placement.
+    /// The placement that was verified.
     pub fn placement(&self) -> &'a Placement {
         self.placement
     }
 
-    /// Replicas that must be copied to a node that had none; no placement with partitions as large has fewer.
+    /// The number of replicas that must be copied to a new node. No placement with the same partition size has fewer.
     pub fn moves(&self) -> u64 {
         self.moves
     }
 }
 
-/// Checks that a placement is what [`assign`](super::assign) promises for this demand and past.
-pub fn check<'a>(demand: &Demand, past: &Past, placement: &'a Placement) -> Result<Verified<'a>, Violation> {
-    let problem = Problem::new(demand, past).map_err(Violation::Demand)?;
+/// Verifies that a placement is valid and optimal for these inputs of [`assign`](super::assign()).
+pub fn check<'a>(
+    requirements: &Requirements,
+    history: &History,
+    placement: &'a Placement,
+) -> Result<Verified<'a>, Violation> {
+    let problem = Problem::new(requirements, history).map_err(Violation::Demand)?;
     let sets = legal_sets(&problem, placement)?;
     let load = loads(&problem, &sets);
-    let room = |node, size| problem.room(node, size);
+    let max_load = |node, size| problem.max_load(node, size);
     let size = placement.proof.partition_bytes;
-    let fits = |node: &usize| size > 0 && load[*node] <= room(*node, size);
+    let fits = |node: &usize| size > 0 && load[*node] <= max_load(*node, size);
     if let Some(node) = (0..load.len()).find(|node| !fits(node)) {
         return Err(Violation::TooMuch(problem.nodes[node].id));
     }
-    no_size_is_larger(&problem, placement)?;
-    let moves = no_moves_are_fewer(&problem, placement, &sets, |node| load[node] == room(node, size))?;
+    check_size_is_maximal(&problem, placement)?;
+    let moves = check_moves_are_minimal(&problem, placement, &sets, |node| load[node] == max_load(node, size))?;
     Ok(Verified { placement, moves })
 }
 
-/// The sets of nodes by place, if all are legal.
+/// Returns the node indices of each partition, or an error if one of these sets is not legal.
 fn legal_sets(problem: &Problem, placement: &Placement) -> Result<Vec<Vec<usize>>, Violation> {
-    if placement.replicas.len() != problem.shares.len() {
+    if placement.replicas.len() != problem.partitions.len() {
         return Err(Violation::Partitions(placement.replicas.len()));
     }
-    if placement.proof.left != problem.left() {
+    if placement.proof.left != problem.fixed_partitions() {
         return Err(Violation::Left);
     }
-    let sets = (0..).map(Partition).zip(&problem.shares).zip(&placement.replicas);
-    sets.map(|((partition, share), nodes)| legal_set(problem, share, partition, nodes))
+    let sets = (0..).map(Partition).zip(&problem.partitions).zip(&placement.replicas);
+    sets.map(|((partition, constraints), nodes)| legal_set(problem, constraints, partition, nodes))
         .collect()
 }
 
 fn legal_set(
     problem: &Problem,
-    share: &Share,
+    constraints: &Constraints,
     partition: Partition,
     nodes: &[NodeId],
 ) -> Result<Vec<usize>, Violation> {
-    let set = problem.places(nodes);
-    let is_as_named = problem.names(&set) == nodes;
-    match share.fate {
-        Fate::Left if is_as_named && set == share.before => Ok(set),
-        Fate::Left => Err(Violation::Left),
-        Fate::Free if !is_as_named || set.len() != problem.replicas => Err(Violation::Replicas(partition)),
-        Fate::Free if !set.iter().all(|node| share.allows(*node)) => Err(Violation::Barred(partition)),
-        Fate::Free if problem.zones_of(set.iter()) < problem.zones => Err(Violation::Zones(partition)),
-        Fate::Free => Ok(set),
+    let set = problem.indices(nodes);
+    let is_canonical = problem.node_ids(&set) == nodes;
+    match constraints.mobility {
+        Mobility::Fixed if is_canonical && set == constraints.before => Ok(set),
+        Mobility::Fixed => Err(Violation::Left),
+        Mobility::Movable if !is_canonical || set.len() != problem.replicas => Err(Violation::Replicas(partition)),
+        Mobility::Movable if !set.iter().all(|node| constraints.allows(*node)) => Err(Violation::Barred(partition)),
+        Mobility::Movable if problem.zones_of(set.iter()) < problem.zones => Err(Violation::Zones(partition)),
+        Mobility::Movable => Ok(set),
     }
 }
 
@@ -121,16 +125,16 @@ fn loads(problem: &Problem, sets: &[Vec<usize>]) -> Vec<u64> {
     loads
 }
 
-fn no_size_is_larger(problem: &Problem, placement: &Placement) -> Result<(), Violation> {
-    let narrow = problem.places(&placement.proof.bottleneck);
-    let room = |node: &usize| problem.room(*node, placement.proof.partition_bytes.saturating_add(1));
-    if least_replicas(problem, &narrow) <= narrow.iter().map(room).sum() {
+fn check_size_is_maximal(problem: &Problem, placement: &Placement) -> Result<(), Violation> {
+    let bottleneck = problem.indices(&placement.proof.bottleneck);
+    let max_load = |node: &usize| problem.max_load(*node, placement.proof.partition_bytes.saturating_add(1));
+    if min_replicas(problem, &bottleneck) <= bottleneck.iter().map(max_load).sum() {
         return Err(Violation::Size);
     }
     Ok(())
 }
 
-fn no_moves_are_fewer(
+fn check_moves_are_minimal(
     problem: &Problem,
     placement: &Placement,
     sets: &[Vec<usize>],
@@ -142,32 +146,35 @@ fn no_moves_are_fewer(
         return Err(Violation::Price(problem.nodes[node].id));
     }
     let mut moves = 0;
-    for ((partition, share), set) in (0..).map(Partition).zip(&problem.shares).zip(sets) {
-        let pays = |node: usize| prices[node] + u64::from(share.is_new_to(node));
-        if set.iter().map(|node| pays(*node)).sum::<u64>() > least(problem, share, pays) {
+    for ((partition, constraints), set) in (0..).map(Partition).zip(&problem.partitions).zip(sets) {
+        let cost = |node: usize| prices[node] + u64::from(constraints.is_new_to(node));
+        if set.iter().map(|node| cost(*node)).sum::<u64>() > min_cost(problem, constraints, cost) {
             return Err(Violation::Moves(partition));
         }
-        moves += set.iter().map(|node| u64::from(share.is_new_to(*node))).sum::<u64>();
+        moves += set
+            .iter()
+            .map(|node| u64::from(constraints.is_new_to(*node)))
+            .sum::<u64>();
     }
     Ok(moves)
 }
 
-/// How many replicas these nodes hold between them at least, in any placement.
-pub(super) fn least_replicas(problem: &Problem, nodes: &[usize]) -> u64 {
+/// The minimum total number of replicas that these nodes hold in any placement.
+pub(super) fn min_replicas(problem: &Problem, nodes: &[usize]) -> u64 {
     let mut prices = vec![0; problem.nodes.len()];
     nodes.iter().for_each(|node| prices[*node] = 1);
-    let least = |share| least(problem, share, |node| prices[node]);
-    problem.shares.iter().map(least).sum()
+    let min_cost = |constraints| min_cost(problem, constraints, |node| prices[node]);
+    problem.partitions.iter().map(min_cost).sum()
 }
 
-/// The least that a partition can pay.
-fn least(problem: &Problem, share: &Share, pays: impl Fn(usize) -> u64) -> u64 {
-    let cheapest = match share.fate {
-        Fate::Left => None,
-        Fate::Free => problem.cheapest(share, &pays),
+/// The cost of the partition's cheapest set of nodes.
+fn min_cost(problem: &Problem, constraints: &Constraints, cost: impl Fn(usize) -> u64) -> u64 {
+    let cheapest = match constraints.mobility {
+        Mobility::Fixed => None,
+        Mobility::Movable => problem.cheapest(constraints, &cost),
     };
-    let set = cheapest.as_ref().unwrap_or(&share.before);
-    set.iter().map(|node| pays(*node)).sum()
+    let set = cheapest.as_ref().unwrap_or(&constraints.before);
+    set.iter().map(|node| cost(*node)).sum()
 }
 
 impl core::error::Error for Violation {}

@@ -8,21 +8,22 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::iter::successors;
 
-use super::problem::{Problem, Share};
+use super::problem::{Constraints, Problem};
 
-/// Sets of nodes for all partitions, and the exchanges between them.
-pub(super) struct Board<'a> {
+/// A tentative placement, and the exchanges that are possible in it.
+pub(super) struct ExchangeGraph<'a> {
     problem: &'a Problem,
     pub(super) sets: Vec<Vec<usize>>,
     pub(super) load: Vec<u64>,
-    room: Vec<u64>,
-    /// For a pair of nodes, how many partitions offer the exchange for one move less, no move, one move more.
-    offers: Vec<[u32; 3]>,
-    /// For a pair of nodes, the moves of the cheapest exchange. It follows from `offers`, and is small and asked often.
+    max_load: Vec<u64>,
+    /// For each pair of nodes, the number of partitions that allow the exchange at a cost of -1, 0 and +1 moves.
+    counts: Vec<[u32; 3]>,
+    /// For each pair of nodes, the cost of the cheapest exchange. This is a compact cache of `counts` for the inner
+    /// loop.
     cheapest: Vec<Option<i8>>,
 }
 
-/// The cheapest way of getting a replica from a node to one with room: of equals, the one of fewest exchanges.
+/// The cheapest path from a node to one with free capacity. Ties go to the path with the fewest exchanges.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     moves: i64,
@@ -30,41 +31,41 @@ pub(super) struct Route {
     next: usize,
 }
 
-impl<'a> Board<'a> {
+impl<'a> ExchangeGraph<'a> {
     pub(super) fn new(problem: &'a Problem, sets: Vec<Vec<usize>>, size: u64) -> Self {
         let nodes = problem.nodes.len();
-        let mut board = Board {
-            room: (0..nodes).map(|node| problem.room(node, size)).collect(),
+        let mut graph = ExchangeGraph {
+            max_load: (0..nodes).map(|node| problem.max_load(node, size)).collect(),
             load: vec![0; nodes],
-            offers: vec![[0; 3]; nodes * nodes],
+            counts: vec![[0; 3]; nodes * nodes],
             cheapest: vec![None; nodes * nodes],
             problem,
             sets,
         };
-        board.sets.iter().flatten().for_each(|node| board.load[*node] += 1);
-        (0..board.sets.len()).for_each(|partition| board.count(partition, |offers| *offers += 1));
-        board
+        graph.sets.iter().flatten().for_each(|node| graph.load[*node] += 1);
+        (0..graph.sets.len()).for_each(|partition| graph.count(partition, |counts| *counts += 1));
+        graph
     }
 
-    pub(super) fn has_too_much(&self, node: usize) -> bool {
-        self.load[node] > self.room[node]
+    pub(super) fn is_overloaded(&self, node: usize) -> bool {
+        self.load[node] > self.max_load[node]
     }
 
-    /// From every node, the cheapest route to a node with room; where there is none, a route that [is
-    /// far](Self::is_far).
+    /// Returns each node's cheapest route to a node with free capacity. A node without one gets an
+    /// [unreachable](Self::is_unreachable) route.
     pub(super) fn routes(&self) -> Vec<Route> {
         let nodes = self.load.len();
         let at = |node| Route {
-            moves: if self.load[node] < self.room[node] {
+            moves: if self.load[node] < self.max_load[node] {
                 0
             } else {
-                self.far()
+                self.infinite_cost()
             },
             exchanges: 0,
             next: node,
         };
         let mut routes: Vec<Route> = (0..nodes).map(at).collect();
-        self.until_settled(|from, to, moves| {
+        self.relax_edges(|from, to, moves| {
             let route = Route {
                 moves: moves + routes[to].moves,
                 exchanges: routes[to].exchanges + 1,
@@ -79,10 +80,10 @@ impl<'a> Board<'a> {
         routes
     }
 
-    /// For every node, how many moves could be saved if it had room for another replica.
+    /// Returns, for each node, the number of moves that would be saved if it had capacity for one more replica.
     pub(super) fn prices(&self) -> Vec<i64> {
         let mut prices = vec![0; self.load.len()];
-        self.until_settled(|from, to, moves| {
+        self.relax_edges(|from, to, moves| {
             let is_more = prices[from] - moves > prices[to];
             if is_more {
                 prices[to] = prices[from] - moves;
@@ -92,36 +93,38 @@ impl<'a> Board<'a> {
         prices
     }
 
-    /// Goes over all pairs of nodes, each with the cost of its cheapest exchange, until nothing improves (Bellman and
-    /// Ford). That is after at most a round for each node, for no circle of exchanges saves a move.
-    fn until_settled(&self, mut improve: impl FnMut(usize, usize, i64) -> bool) {
+    /// Calls `improve` for every pair of nodes, with the cost of its cheapest exchange, until nothing improves
+    /// (Bellman-Ford). This takes at most one pass per node, because no cycle of exchanges saves a move.
+    fn relax_edges(&self, mut improve: impl FnMut(usize, usize, i64) -> bool) {
         let nodes = self.load.len();
         for _ in 0..nodes {
-            let mut is_settled = true;
+            let mut has_converged = true;
             for (from, row) in self.cheapest.chunks_exact(nodes).enumerate() {
                 for (to, moves) in row.iter().enumerate() {
-                    is_settled &= !moves.is_some_and(|moves| improve(from, to, i64::from(moves)));
+                    has_converged &= !moves.is_some_and(|moves| improve(from, to, i64::from(moves)));
                 }
             }
-            if is_settled {
+            if has_converged {
                 break;
             }
         }
     }
 
-    /// Does the route lead nowhere? One that leads somewhere costs at most a move for each node that it passes.
-    pub(super) fn is_far(&self, route: &Route) -> bool {
+    /// Whether the route fails to reach free capacity. A real route costs at most one move for each node on it.
+    pub(super) fn is_unreachable(&self, route: &Route) -> bool {
         route.moves > self.load.len() as i64
     }
 
-    /// So far that even with a move less for every node it is [`is_far`](Self::is_far).
-    fn far(&self) -> i64 {
+    /// A cost that remains [unreachable](Self::is_unreachable) even after one move is saved at every node.
+    fn infinite_cost(&self) -> i64 {
         4 * self.load.len() as i64
     }
 
-    /// Hands a replica on along a route. All exchanges are chosen before any is made: it is for this state that the
-    /// route, having the fewest exchanges of all that are as cheap, leaves every set legal even if one partition makes
-    /// several of them (Krogdahl's lemma; Schrijver, *Combinatorial Optimization*, chapters 39 and 41).
+    /// Passes a replica along the route that starts at `node`.
+    ///
+    /// All exchanges are selected before any is applied. In that initial state, a cheapest route with the fewest
+    /// exchanges leaves every set legal, even if several of its exchanges affect one partition (Krogdahl's lemma;
+    /// Schrijver, *Combinatorial Optimization*, chapters 39 and 41).
     pub(super) fn follow(&mut self, routes: &[Route], node: usize) {
         let next = |node: &usize| Some(routes[*node].next).filter(|next| next != node);
         let nodes: Vec<usize> = successors(Some(node), next).take(routes.len()).collect();
@@ -132,47 +135,49 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// A partition that offers the cheapest exchange between two nodes of a route.
+    /// Finds a partition that allows the cheapest exchange between two consecutive nodes of a route.
     fn find(&self, from: usize, to: usize) -> usize {
         let cheapest = self.cheapest[from * self.load.len() + to];
-        let offers = |partition: &usize| {
-            let (share, set) = (&self.problem.shares[*partition], &self.sets[*partition]);
-            cheapest == Some(moves(share, from, to)) && self.problem.may_exchange(share, set, from, to)
+        let allows_exchange = |partition: &usize| {
+            let (constraints, set) = (&self.problem.partitions[*partition], &self.sets[*partition]);
+            cheapest == Some(moves(constraints, from, to)) && self.problem.may_exchange(constraints, set, from, to)
         };
-        (0..self.sets.len()).find(offers).expect("it was counted")
+        (0..self.sets.len())
+            .find(allows_exchange)
+            .expect("a partition allows every counted exchange")
     }
 
     fn exchange(&mut self, partition: usize, from: usize, to: usize) {
-        self.count(partition, |offers| *offers -= 1);
+        self.count(partition, |counts| *counts -= 1);
         let set = &mut self.sets[partition];
         set.retain(|node| *node != from);
         set.push(to);
         set.sort();
         self.load[from] -= 1;
         self.load[to] += 1;
-        self.count(partition, |offers| *offers += 1);
+        self.count(partition, |counts| *counts += 1);
     }
 
-    /// Counts every exchange that a partition offers.
+    /// Applies `change` to the counter of every exchange that the partition allows.
     fn count(&mut self, partition: usize, change: impl Fn(&mut u32)) {
-        let (share, set) = (&self.problem.shares[partition], &self.sets[partition]);
+        let (constraints, set) = (&self.problem.partitions[partition], &self.sets[partition]);
         for (from, to) in set
             .iter()
             .flat_map(|from| (0..self.load.len()).map(move |to| (*from, to)))
         {
-            if self.problem.may_exchange(share, set, from, to) {
+            if self.problem.may_exchange(constraints, set, from, to) {
                 let pair = from * self.load.len() + to;
-                let offers = &mut self.offers[pair];
-                // One of three: a move less, no move, a move more.
-                change(&mut offers[(moves(share, from, to) + 1) as usize]);
-                let cheapest = (-1..).zip(offers).find(|(_, offers)| **offers > 0);
+                let counts = &mut self.counts[pair];
+                // The costs -1, 0 and +1 map to the indices 0, 1 and 2.
+                change(&mut counts[(moves(constraints, from, to) + 1) as usize]);
+                let cheapest = (-1..).zip(counts).find(|(_, counts)| **counts > 0);
                 self.cheapest[pair] = cheapest.map(|(moves, _)| moves);
             }
         }
     }
 }
 
-/// How many moves more it makes to have the partition at `to` than at `from`.
-fn moves(share: &Share, from: usize, to: usize) -> i8 {
-    i8::from(share.is_new_to(to)) - i8::from(share.is_new_to(from))
+/// The change in the number of moves if a replica is placed on `to` instead of `from`.
+fn moves(constraints: &Constraints, from: usize, to: usize) -> i8 {
+    i8::from(constraints.is_new_to(to)) - i8::from(constraints.is_new_to(from))
 }

@@ -1,9 +1,9 @@
 //! Optimal placement of partitions on nodes, with a certificate of optimality.
 //!
-//! [`assign`] takes a [`Demand`] (nodes, replicas and zones) and a [`Past`] (the current placement, and the assignments
-//! that a running transition forbids). Among all placements that put every partition on enough nodes in enough zones,
-//! it first maximises the usable capacity and then minimises the number of moves. These objectives and their order come
-//! from M. Oulamara and A. Auvolat, "An algorithm for geo-distributed and redundant storage in Garage"
+//! [`assign`] takes [`Requirements`] (nodes, replicas and zones) and a [`History`] (the current placement, and the
+//! assignments that a running transition forbids). Among all placements that put every partition on enough nodes in
+//! enough zones, it first maximises the usable capacity and then minimises the number of moves. These objectives and
+//! their order come from M. Oulamara and A. Auvolat, "An algorithm for geo-distributed and redundant storage in Garage"
 //! (arXiv:2302.13798, sections 1.2 and 2), but the algorithm is different.
 //!
 //! The paper computes a maximum flow in a graph with a vertex for every partition and zone, and then cancels negative
@@ -16,16 +16,16 @@
 //! - *No placement has fewer moves*: at the given prices, every partition is on its cheapest valid set, and every node
 //!   with a price is full. A node costs its price, plus one if the replica has to move there.
 //!
-//! The computation uses only integers, and depends only on the demand and the past. Nodes are processed in order of ID,
+//! The computation uses only integers, and depends only on these two inputs. Nodes are processed in order of ID,
 //! and ties are broken by a hash that spreads partitions over nodes.
 
 mod check;
-mod demand;
 mod exchange;
 mod plan;
 mod problem;
 mod rendezvous;
 mod repair;
+mod requirements;
 #[cfg(test)]
 mod tests;
 
@@ -35,93 +35,104 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 pub use check::{Verified, Violation, check};
-pub use demand::{
-    AssignError, CAPACITY_MAX_BYTES, Demand, NODES_MAX, Offer, PARTITIONS_MAX, Past, Role, ZoneRedundancy, barred,
-};
 pub use plan::{Change, NodeChange, Plan};
+pub use requirements::{
+    AssignError, CAPACITY_MAX_BYTES, History, NODES_MAX, NodeSpec, PARTITIONS_MAX, Requirements, Role, ZoneRedundancy,
+    barred,
+};
 
 use super::table::{Member, Partition};
 use crate::quorum::NodeId;
-use check::least_replicas;
+use check::min_replicas;
 use problem::Problem;
-use repair::{Bottleneck, Repaired, preferred, repair};
+use repair::{Bottleneck, Solution, preferred, repair};
 
-/// Which partition is where, with the proof that no placement is better.
+// Released names of items that have been renamed.
+#[doc(hidden)]
+pub use requirements::History as Past;
+#[doc(hidden)]
+pub use requirements::NodeSpec as Offer;
+#[doc(hidden)]
+pub use requirements::Requirements as Demand;
+
+/// An assignment of partitions to nodes, with the proof that it is optimal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Placement {
-    /// For each partition its replicas, in order of id.
+    /// The replicas of each partition, in order of ID.
     pub replicas: Vec<Vec<NodeId>>,
-    /// Why there is none better.
+    /// The certificate of optimality.
     pub proof: Proof,
 }
 
-/// What shows, together with the placement that it is about, that there is no better one.
+/// The certificate with which [`check`] verifies that a placement is optimal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Proof {
-    /// The partitions that were left as they were, because they were pinned or what they may not have left no choice.
+    /// The partitions that stay on their previous nodes, because they are pinned or barred nodes leave them no legal
+    /// set.
     pub left: BTreeSet<Partition>,
-    /// How large every partition may grow at most.
+    /// The maximum size of each partition, in bytes.
     pub partition_bytes: u64,
-    /// Nodes that must hold more replicas than they could if partitions were a byte larger.
+    /// A set of nodes that could not hold the replicas that they must hold if partitions were one byte larger.
     pub bottleneck: BTreeSet<NodeId>,
-    /// How many moves it would save if a full node had room for another replica. Nodes that are not named have no
-    /// price.
+    /// For each full node, the number of moves that would be saved if it had capacity for one more replica. Nodes that
+    /// are not listed have a price of zero.
     pub prices: BTreeMap<NodeId, u32>,
 }
 
 impl Placement {
-    /// Bytes that fit in the whole cluster, each counted once.
+    /// The usable capacity of the cluster, in bytes before replication.
     pub fn usable_bytes(&self) -> u64 {
         self.proof.partition_bytes.saturating_mul(self.replicas.len() as u64)
     }
 
-    /// The assignment as a layout has it: places in `members`, which are in order of id. `None` if one is not there.
+    /// Returns the assignment in the form that a layout stores: as indices into `members`, which must be in order of
+    /// ID. Returns `None` if a replica is not a member.
     pub fn as_places(&self, members: &[Member]) -> Option<Vec<Vec<u16>>> {
-        let place = |node: &NodeId| {
+        let index = |node: &NodeId| {
             let found = members.binary_search_by_key(node, |member| member.id).ok()?;
             u16::try_from(found).ok()
         };
-        let partition = |nodes: &Vec<NodeId>| nodes.iter().map(place).collect();
+        let partition = |nodes: &Vec<NodeId>| nodes.iter().map(index).collect();
         self.replicas.iter().map(partition).collect()
     }
 }
 
-/// The placement with the largest partitions and, among those, the fewest moves.
+/// Computes the placement with the largest partitions and, among those, the fewest moves.
 ///
-/// A size is tried that the nodes known to be in short supply could just hold; at first these are all nodes together.
-/// Either everything finds its place, or there is a narrower supply, which lowers the size (Dinkelbach's method). So
-/// the last narrow supply proves that the size which fits is the largest.
-pub fn assign(demand: &Demand, past: &Past) -> Result<Placement, AssignError> {
-    let problem = Problem::new(demand, past)?;
+/// Each iteration tries the largest size that the known bottleneck can hold; the first bottleneck is the set of all
+/// nodes. Either all replicas fit, or the iteration finds a tighter bottleneck, which lowers the size (Dinkelbach's
+/// method). The last bottleneck therefore proves that the final size is maximal.
+pub fn assign(requirements: &Requirements, history: &History) -> Result<Placement, AssignError> {
+    let problem = Problem::new(requirements, history)?;
     let start = preferred(&problem);
-    let mut narrow = Bottleneck::of_all(&problem, &start);
+    let mut bottleneck = Bottleneck::of_all(&problem, &start);
     loop {
-        let Some(size) = problem.largest_size(&narrow.nodes, narrow.replicas) else {
-            let nodes = narrow.short_at(&problem, 1);
+        let Some(size) = problem.largest_size(&bottleneck.nodes, bottleneck.replicas) else {
+            let nodes = bottleneck.limiting_nodes(&problem, 1);
             return Err(AssignError::CapacityTooSmall {
-                replicas: least_replicas(&problem, &nodes),
-                nodes: problem.names(&nodes),
+                replicas: min_replicas(&problem, &nodes),
+                nodes: problem.node_ids(&nodes),
             });
         };
         match repair(&problem, &start, size) {
-            Ok(repaired) => return Ok(placement(&problem, repaired, &narrow, size)),
-            Err(narrower) => narrow = narrower,
+            Ok(solution) => return Ok(placement(&problem, solution, &bottleneck, size)),
+            Err(tighter) => bottleneck = tighter,
         }
     }
 }
 
-fn placement(problem: &Problem, repaired: Repaired, narrow: &Bottleneck, partition_bytes: u64) -> Placement {
-    let prices = problem.nodes.iter().zip(repaired.prices);
+fn placement(problem: &Problem, solution: Solution, bottleneck: &Bottleneck, partition_bytes: u64) -> Placement {
+    let prices = problem.nodes.iter().zip(solution.prices);
     let prices = prices.filter_map(|(node, price)| Some((node.id, u32::try_from(price).ok()?)));
-    let bottleneck = narrow.short_at(problem, partition_bytes + 1);
+    let bottleneck = bottleneck.limiting_nodes(problem, partition_bytes + 1);
     let proof = Proof {
-        left: problem.left(),
+        left: problem.fixed_partitions(),
         partition_bytes,
-        bottleneck: problem.names(&bottleneck).into_iter().collect(),
+        bottleneck: problem.node_ids(&bottleneck).into_iter().collect(),
         prices: prices.filter(|(_, price)| *price > 0).collect(),
     };
     Placement {
-        replicas: repaired.sets.iter().map(|set| problem.names(set)).collect(),
+        replicas: solution.sets.iter().map(|set| problem.node_ids(set)).collect(),
         proof,
     }
 }

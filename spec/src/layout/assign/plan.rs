@@ -6,68 +6,73 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::demand::{Offer, Past};
-use super::{Demand, Placement};
+use super::requirements::{History, NodeSpec};
+use super::{Placement, Requirements};
 use crate::layout::table::Partition;
 use crate::quorum::NodeId;
 
-/// The difference between what is and what would be.
+/// The differences between the current placement and a proposed one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Plan {
-    /// How large partitions may grow now; 0 if there are none yet.
+    /// The current maximum size of a partition, in bytes. It is zero for a new cluster.
     pub partition_bytes_before: u64,
-    /// How large they may grow then. A node fills up to this times the replicas that it holds.
+    /// The proposed maximum size of a partition, in bytes. A node stores up to this size times its number of replicas.
     pub partition_bytes_after: u64,
-    /// Bytes that fit in the cluster now, each counted once; 0 if there is none yet.
+    /// The current usable capacity, in bytes before replication. It is zero for a new cluster.
     pub usable_bytes_before: u64,
-    /// Bytes that will fit.
+    /// The proposed usable capacity, in bytes before replication.
     pub usable_bytes_after: u64,
-    /// Replicas that must be copied to a node that has none.
+    /// The number of replicas that must be copied to a node that does not hold the partition.
     pub moves: u64,
-    /// What that makes if every partition is as large as it may be now.
+    /// The total size of these replicas, if every partition has its current maximum size.
     pub bytes_to_move_at_most: u64,
-    /// Partitions that are left as they were.
+    /// The partitions that had to stay on their current nodes.
     pub left: BTreeSet<Partition>,
-    /// What changes for every node of before or after.
+    /// The change for each node in either placement.
     pub nodes: BTreeMap<NodeId, NodeChange>,
-    /// What changes for every zone of before or after: the sum over its nodes.
+    /// The change for each zone in either placement, summed over its nodes.
     pub zones: BTreeMap<String, Change>,
 }
 
-/// What changes for a node.
+/// The change for one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeChange {
-    /// Its zone: the new one, if it changes.
+    /// The node's zone. If the zone changes, this is the new one.
     pub zone: String,
-    /// How much.
+    /// The node's capacity and replica counts.
     pub change: Change,
 }
 
-/// Counts of replicas, and room for them.
+/// The capacity and replica counts of a node or zone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Change {
-    /// Bytes offered after the change; 0 for a gateway, and for what is gone.
+    /// The capacity after the change, in bytes. It is zero for a gateway, an absent node and a removed node.
     pub capacity_bytes: u64,
-    /// Replicas held now.
+    /// The number of replicas before the change.
     pub before: u64,
-    /// Replicas held after.
+    /// The number of replicas after the change.
     pub after: u64,
-    /// Replicas that come.
+    /// The number of replicas that are added.
     pub gains: u64,
-    /// Replicas that go.
+    /// The number of replicas that are removed.
     pub loses: u64,
 }
 
 impl Plan {
-    /// What changes when `placement` answers `demand`, after a past with these nodes.
-    pub fn new(offers_before: &[Offer], past: &Past, demand: &Demand, placement: &Placement) -> Self {
+    /// Compares `placement`, which was computed for `requirements`, with the previous placement on `nodes_before`.
+    pub fn new(
+        nodes_before: &[NodeSpec],
+        history: &History,
+        requirements: &Requirements,
+        placement: &Placement,
+    ) -> Self {
         let mut nodes: BTreeMap<NodeId, NodeChange> = BTreeMap::new();
-        for (offer, capacity_bytes) in gone(offers_before).chain(offered(&demand.nodes)) {
-            let node = nodes.entry(offer.node).or_default();
-            node.zone.clone_from(&offer.zone);
+        for (spec, capacity_bytes) in without_capacity(nodes_before).chain(with_capacity(&requirements.nodes)) {
+            let node = nodes.entry(spec.node).or_default();
+            node.zone.clone_from(&spec.zone);
             node.change.capacity_bytes = capacity_bytes;
         }
-        let (previous, replicas) = (&past.previous, &placement.replicas);
+        let (previous, replicas) = (&history.previous, &placement.replicas);
         count(&mut nodes, pairs(previous), |change| change.before += 1);
         count(&mut nodes, pairs(replicas), |change| change.after += 1);
         count(&mut nodes, &pairs(replicas) - &pairs(previous), |change| {
@@ -77,7 +82,7 @@ impl Plan {
             change.loses += 1
         });
         let moves = nodes.values().map(|node| node.change.gains).sum();
-        let size_before = largest_size(offers_before, previous);
+        let size_before = largest_size(nodes_before, previous);
         Plan {
             partition_bytes_before: size_before,
             partition_bytes_after: placement.proof.partition_bytes,
@@ -86,15 +91,15 @@ impl Plan {
             moves,
             bytes_to_move_at_most: size_before.saturating_mul(moves),
             left: placement.proof.left.clone(),
-            zones: by_zone(offers_before, &nodes),
+            zones: by_zone(nodes_before, &nodes),
             nodes,
         }
     }
 }
 
-/// How large partitions may grow on these nodes, placed like this; 0 if nothing is placed.
-fn largest_size(offers: &[Offer], replicas: &[Vec<NodeId>]) -> u64 {
-    let capacity: BTreeMap<NodeId, u64> = offered(offers).map(|(offer, bytes)| (offer.node, bytes)).collect();
+/// The maximum partition size that this placement allows on these nodes, or zero if it is empty.
+fn largest_size(specs: &[NodeSpec], replicas: &[Vec<NodeId>]) -> u64 {
+    let capacity: BTreeMap<NodeId, u64> = with_capacity(specs).map(|(spec, bytes)| (spec.node, bytes)).collect();
     let mut load: BTreeMap<NodeId, u64> = BTreeMap::new();
     replicas
         .iter()
@@ -104,12 +109,12 @@ fn largest_size(offers: &[Offer], replicas: &[Vec<NodeId>]) -> u64 {
     load.iter().map(size).min().unwrap_or(0)
 }
 
-fn offered(offers: &[Offer]) -> impl Iterator<Item = (&Offer, u64)> {
-    offers.iter().map(|offer| (offer, offer.role.capacity_bytes()))
+fn with_capacity(specs: &[NodeSpec]) -> impl Iterator<Item = (&NodeSpec, u64)> {
+    specs.iter().map(|spec| (spec, spec.role.capacity_bytes()))
 }
 
-fn gone(offers: &[Offer]) -> impl Iterator<Item = (&Offer, u64)> {
-    offers.iter().map(|offer| (offer, 0))
+fn without_capacity(specs: &[NodeSpec]) -> impl Iterator<Item = (&NodeSpec, u64)> {
+    specs.iter().map(|spec| (spec, 0))
 }
 
 fn pairs(replicas: &[Vec<NodeId>]) -> BTreeSet<(usize, NodeId)> {
@@ -125,16 +130,18 @@ fn count(nodes: &mut BTreeMap<NodeId, NodeChange>, pairs: BTreeSet<(usize, NodeI
     }
 }
 
-/// What a node held counts where it was: it may be in another zone now.
-fn by_zone(offers_before: &[Offer], nodes: &BTreeMap<NodeId, NodeChange>) -> BTreeMap<String, Change> {
-    let was: BTreeMap<NodeId, &String> = offers_before.iter().map(|offer| (offer.node, &offer.zone)).collect();
+/// Sums the changes by zone. A node can change its zone, so its previous and removed replicas count in its old zone.
+fn by_zone(nodes_before: &[NodeSpec], nodes: &BTreeMap<NodeId, NodeChange>) -> BTreeMap<String, Change> {
+    let zone_before: BTreeMap<NodeId, &String> = nodes_before.iter().map(|spec| (spec.node, &spec.zone)).collect();
     let mut zones: BTreeMap<String, Change> = BTreeMap::new();
     for (node, NodeChange { zone, change }) in nodes {
         let sum = zones.entry(zone.clone()).or_default();
         sum.capacity_bytes = sum.capacity_bytes.saturating_add(change.capacity_bytes);
         sum.after += change.after;
         sum.gains += change.gains;
-        let left = zones.entry(was.get(node).copied().unwrap_or(zone).clone()).or_default();
+        let left = zones
+            .entry(zone_before.get(node).copied().unwrap_or(zone).clone())
+            .or_default();
         left.before += change.before;
         left.loses += change.loses;
     }

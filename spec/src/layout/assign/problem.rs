@@ -11,17 +11,17 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::demand::{
-    AssignError, CAPACITY_MAX_BYTES, Demand, NODES_MAX, Offer, PARTITIONS_MAX, Past, Role, ZoneRedundancy,
+use super::requirements::{
+    AssignError, CAPACITY_MAX_BYTES, History, NODES_MAX, NodeSpec, PARTITIONS_MAX, Requirements, Role, ZoneRedundancy,
 };
 use crate::layout::table::Partition;
 use crate::quorum::NodeId;
 
-/// Nodes and partitions by their places in these lists; gateways are not among the nodes.
+/// A placement problem in which storage nodes and partitions are identified by their indices. Other nodes are omitted.
 #[derive(Debug)]
 pub(super) struct Problem {
     pub(super) nodes: Vec<Node>,
-    pub(super) shares: Vec<Share>,
+    pub(super) partitions: Vec<Constraints>,
     pub(super) replicas: usize,
     pub(super) zones: usize,
 }
@@ -34,75 +34,80 @@ pub(super) struct Node {
     pub(super) capacity_bytes: u64,
 }
 
-/// A partition.
+/// The current replicas of one partition, and the limits on where it can be placed.
 #[derive(Debug)]
-pub(super) struct Share {
-    /// The nodes that have it now, those that are gone left out.
+pub(super) struct Constraints {
+    /// The current replicas, excluding those that are no longer storage nodes.
     pub(super) before: Vec<usize>,
     barred: Vec<usize>,
-    pub(super) fate: Fate,
+    pub(super) mobility: Mobility,
 }
 
-/// What may become of a partition.
+/// Whether a partition can move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// It can have any legal set.
-    Free,
-    /// It is left as it was.
-    Left,
+pub(super) enum Mobility {
+    /// The partition can be placed on any legal set.
+    Movable,
+    /// The partition stays on its current nodes.
+    Fixed,
 }
 
 impl Problem {
-    pub(super) fn new(demand: &Demand, past: &Past) -> Result<Self, AssignError> {
-        if !demand.partitions.is_power_of_two() || demand.partitions > PARTITIONS_MAX {
-            return Err(AssignError::Partitions(demand.partitions));
+    pub(super) fn new(requirements: &Requirements, history: &History) -> Result<Self, AssignError> {
+        if !requirements.partitions.is_power_of_two() || requirements.partitions > PARTITIONS_MAX {
+            return Err(AssignError::Partitions(requirements.partitions));
         }
-        let (before, now) = (past.previous.len(), demand.partitions);
+        let (before, now) = (history.previous.len(), requirements.partitions);
         if before != 0 && before != now as usize {
             return Err(AssignError::PartitionsChanged { before, now });
         }
-        let nodes = storage_nodes(&demand.nodes)?;
-        let (replicas, zones) = numbers(demand, &nodes)?;
+        let nodes = storage_nodes(&requirements.nodes)?;
+        let (replicas, zones) = replicas_and_zones(requirements, &nodes)?;
         let mut problem = Problem {
-            shares: Vec::new(),
+            partitions: Vec::new(),
             nodes,
             replicas,
             zones,
         };
-        // A u16 holds every number below PARTITIONS_MAX.
+        // Every number below `PARTITIONS_MAX` fits in a `u16`.
         for partition in (0..now).map(|number| Partition(number as u16)) {
-            let share = problem.share(past, partition)?;
-            problem.shares.push(share);
+            let constraints = problem.constraints(history, partition)?;
+            problem.partitions.push(constraints);
         }
         Ok(problem)
     }
 
-    fn share(&self, past: &Past, partition: Partition) -> Result<Share, AssignError> {
-        let previous = past
+    fn constraints(&self, history: &History, partition: Partition) -> Result<Constraints, AssignError> {
+        let previous = history
             .previous
             .get(usize::from(partition.0))
             .map_or(&[][..], Vec::as_slice);
-        let mut share = Share {
-            before: self.places(previous),
-            barred: past
+        let mut constraints = Constraints {
+            before: self.indices(previous),
+            barred: history
                 .barred
                 .get(&partition)
-                .map_or_else(Vec::new, |nodes| self.places(nodes)),
-            fate: Fate::Free,
+                .map_or_else(Vec::new, |nodes| self.indices(nodes)),
+            mobility: Mobility::Movable,
         };
-        let is_stuck = !share.barred.is_empty() && self.cheapest(&share, |_| 0).is_none();
-        if is_stuck || past.pinned.contains(&partition) {
-            if previous.is_empty() || share.before.len() != previous.len() {
+        let is_stuck = !constraints.barred.is_empty() && self.cheapest(&constraints, |_| 0).is_none();
+        if is_stuck || history.pinned.contains(&partition) {
+            if previous.is_empty() || constraints.before.len() != previous.len() {
                 return Err(AssignError::Stuck(partition));
             }
-            share.fate = Fate::Left;
+            constraints.mobility = Mobility::Fixed;
         }
-        Ok(share)
+        Ok(constraints)
     }
 
-    /// The legal set of least weight, in order; `None` if there is no legal set. Of equals, the first is taken.
-    pub(super) fn cheapest<W: Ord>(&self, share: &Share, weight: impl Fn(usize) -> W) -> Option<Vec<usize>> {
-        let mut nodes: Vec<usize> = (0..self.nodes.len()).filter(|node| share.allows(*node)).collect();
+    /// Returns the legal set of minimum weight in ascending order, or `None` if there is no legal set. Ties go to the
+    /// node with the lower index.
+    pub(super) fn cheapest<W: Ord>(
+        &self,
+        constraints: &Constraints,
+        weight: impl Fn(usize) -> W,
+    ) -> Option<Vec<usize>> {
+        let mut nodes: Vec<usize> = (0..self.nodes.len()).filter(|node| constraints.allows(*node)).collect();
         nodes.sort_by_cached_key(|node| weight(*node));
         let (mut chosen, mut zones) = (Vec::new(), Vec::new());
         for node in nodes {
@@ -118,30 +123,35 @@ impl Problem {
         (chosen.len() == self.replicas).then_some(chosen)
     }
 
-    /// Is the share, with `from` in `set` replaced by `to`, still on a legal set?
-    pub(super) fn may_exchange(&self, share: &Share, set: &[usize], from: usize, to: usize) -> bool {
-        if share.fate == Fate::Left || !set.contains(&from) || set.contains(&to) || !share.allows(to) {
+    /// Whether the partition's `set` remains legal if `from` is replaced by `to`.
+    pub(super) fn may_exchange(&self, constraints: &Constraints, set: &[usize], from: usize, to: usize) -> bool {
+        if constraints.mobility == Mobility::Fixed
+            || !set.contains(&from)
+            || set.contains(&to)
+            || !constraints.allows(to)
+        {
             return false;
         }
         self.zones_of(set.iter().filter(|node| **node != from).chain([&to])) >= self.zones
     }
 
-    /// In how many zones these nodes are.
+    /// The number of distinct zones of these nodes.
     pub(super) fn zones_of<'a>(&self, nodes: impl Iterator<Item = &'a usize> + Clone) -> usize {
         let zone = |node: &usize| self.nodes[*node].zone;
         let is_first =
-            |(place, node): &(usize, &usize)| !nodes.clone().take(*place).any(|other| zone(other) == zone(node));
+            |(index, node): &(usize, &usize)| !nodes.clone().take(*index).any(|other| zone(other) == zone(node));
         nodes.clone().enumerate().filter(is_first).count()
     }
 
-    /// How many partitions of a size the node can hold.
-    pub(super) fn room(&self, node: usize, size: u64) -> u64 {
-        (self.nodes[node].capacity_bytes / size).min(self.shares.len() as u64)
+    /// The number of partitions of `size` bytes that the node can hold.
+    pub(super) fn max_load(&self, node: usize, size: u64) -> u64 {
+        (self.nodes[node].capacity_bytes / size).min(self.partitions.len() as u64)
     }
 
-    /// The largest size of which the nodes can hold so many; `None` if they cannot even hold them at a byte each.
+    /// The largest partition size at which the nodes can hold this number of replicas, or `None` if even one byte is
+    /// too large.
     pub(super) fn largest_size(&self, nodes: &[usize], replicas: u64) -> Option<u64> {
-        let fits = |size: u64| nodes.iter().map(|node| self.room(*node, size)).sum::<u64>() >= replicas;
+        let fits = |size: u64| nodes.iter().map(|node| self.max_load(*node, size)).sum::<u64>() >= replicas;
         let (mut fitting, mut failing) = (0, u64::MAX);
         while failing - fitting > 1 {
             let middle = fitting + (failing - fitting) / 2;
@@ -154,59 +164,59 @@ impl Problem {
         (fitting > 0).then_some(fitting)
     }
 
-    /// The places of those nodes that are storage nodes, in order, each once.
-    pub(super) fn places<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<usize> {
-        let place = |node: &NodeId| self.nodes.binary_search_by_key(node, |node| node.id).ok();
-        let places: BTreeSet<usize> = nodes.into_iter().filter_map(place).collect();
-        places.into_iter().collect()
+    /// The distinct indices of these nodes in ascending order, skipping those that are not storage nodes.
+    pub(super) fn indices<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<usize> {
+        let index = |node: &NodeId| self.nodes.binary_search_by_key(node, |node| node.id).ok();
+        let indices: BTreeSet<usize> = nodes.into_iter().filter_map(index).collect();
+        indices.into_iter().collect()
     }
 
-    pub(super) fn names(&self, places: &[usize]) -> Vec<NodeId> {
-        places.iter().map(|place| self.nodes[*place].id).collect()
+    pub(super) fn node_ids(&self, indices: &[usize]) -> Vec<NodeId> {
+        indices.iter().map(|index| self.nodes[*index].id).collect()
     }
 
-    /// The partitions that are left as they were.
-    pub(super) fn left(&self) -> BTreeSet<Partition> {
-        let shares = (0..).map(Partition).zip(&self.shares);
-        let left = shares.filter(|(_, share)| share.fate == Fate::Left);
-        left.map(|(partition, _)| partition).collect()
+    /// The partitions that must stay on their current nodes.
+    pub(super) fn fixed_partitions(&self) -> BTreeSet<Partition> {
+        let partitions = (0..).map(Partition).zip(&self.partitions);
+        let fixed = partitions.filter(|(_, constraints)| constraints.mobility == Mobility::Fixed);
+        fixed.map(|(partition, _)| partition).collect()
     }
 }
 
-impl Share {
+impl Constraints {
     pub(super) fn allows(&self, node: usize) -> bool {
         !self.barred.contains(&node)
     }
 
-    /// Must a replica on the node be moved there?
+    /// Whether placing a replica on the node requires a move.
     pub(super) fn is_new_to(&self, node: usize) -> bool {
         !self.before.contains(&node)
     }
 }
 
-/// The storage nodes in order of id, their zones numbered by name.
-fn storage_nodes(offers: &[Offer]) -> Result<Vec<Node>, AssignError> {
-    if offers.len() > NODES_MAX {
-        return Err(AssignError::TooManyNodes(offers.len()));
+/// Validates the nodes, and returns the storage nodes in order of ID. Zones are numbered in order of name.
+fn storage_nodes(specs: &[NodeSpec]) -> Result<Vec<Node>, AssignError> {
+    if specs.len() > NODES_MAX {
+        return Err(AssignError::TooManyNodes(specs.len()));
     }
-    let mut offers: Vec<&Offer> = offers.iter().collect();
-    offers.sort_by_key(|offer| offer.node);
-    if let Some(pair) = offers.windows(2).find(|pair| pair[0].node == pair[1].node) {
+    let mut specs: Vec<&NodeSpec> = specs.iter().collect();
+    specs.sort_by_key(|spec| spec.node);
+    if let Some(pair) = specs.windows(2).find(|pair| pair[0].node == pair[1].node) {
         return Err(AssignError::NamedTwice(pair[0].node));
     }
-    let mut names: Vec<&str> = offers.iter().map(|offer| offer.zone.as_str()).collect();
-    names.sort();
+    let mut zone_names: Vec<&str> = specs.iter().map(|spec| spec.zone.as_str()).collect();
+    zone_names.sort();
     let (mut nodes, mut total) = (Vec::new(), 0_u64);
-    for offer in offers {
-        let capacity_bytes = match offer.role {
+    for spec in specs {
+        let capacity_bytes = match spec.role {
             Role::Gateway | Role::Absent { .. } => continue,
-            Role::Storage { capacity_bytes: 0 } => return Err(AssignError::NoCapacity(offer.node)),
+            Role::Storage { capacity_bytes: 0 } => return Err(AssignError::NoCapacity(spec.node)),
             Role::Storage { capacity_bytes } => capacity_bytes,
         };
         total = total.saturating_add(capacity_bytes);
         nodes.push(Node {
-            id: offer.node,
-            zone: names.partition_point(|name| *name < offer.zone.as_str()),
+            id: spec.node,
+            zone: zone_names.partition_point(|name| *name < spec.zone.as_str()),
             capacity_bytes,
         });
     }
@@ -216,9 +226,9 @@ fn storage_nodes(offers: &[Offer]) -> Result<Vec<Node>, AssignError> {
     Ok(nodes)
 }
 
-/// Replicas and zones per partition.
-fn numbers(demand: &Demand, nodes: &[Node]) -> Result<(usize, usize), AssignError> {
-    let replication_factor = demand.replication_factor;
+/// Validates and returns the number of replicas and the minimum number of zones per partition.
+fn replicas_and_zones(requirements: &Requirements, nodes: &[Node]) -> Result<(usize, usize), AssignError> {
+    let replication_factor = requirements.replication_factor;
     let replicas = usize::from(replication_factor);
     if replicas == 0 {
         return Err(AssignError::NoReplicas);
@@ -230,7 +240,7 @@ fn numbers(demand: &Demand, nodes: &[Node]) -> Result<(usize, usize), AssignErro
         });
     }
     let zones = nodes.iter().map(|node| node.zone).collect::<BTreeSet<_>>().len();
-    let wanted = match demand.redundancy {
+    let wanted = match requirements.redundancy {
         ZoneRedundancy::Maximum => zones.min(replicas),
         ZoneRedundancy::AtLeast(zones) if zones == 0 || zones > replication_factor => {
             return Err(AssignError::Redundancy {

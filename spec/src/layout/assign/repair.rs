@@ -8,18 +8,18 @@
 
 use alloc::vec::Vec;
 
-use super::exchange::Board;
-use super::problem::{Fate, Node, Problem, Share};
+use super::exchange::ExchangeGraph;
+use super::problem::{Constraints, Mobility, Node, Problem};
 use super::rendezvous::score;
 
-/// A placement in which no node has too much.
-pub(super) struct Repaired {
+/// A placement in which no node is overloaded.
+pub(super) struct Solution {
     pub(super) sets: Vec<Vec<usize>>,
-    /// For every node, how many moves could be saved if it had room for another replica.
+    /// For each node, the number of moves that would be saved if it had capacity for one more replica.
     pub(super) prices: Vec<i64>,
 }
 
-/// Nodes that together hold at least so many replicas in every placement.
+/// A set of nodes that together hold at least `replicas` replicas in every placement.
 pub(super) struct Bottleneck {
     pub(super) nodes: Vec<usize>,
     pub(super) replicas: u64,
@@ -33,55 +33,55 @@ impl Bottleneck {
         }
     }
 
-    /// The nodes that are short of room for partitions of this size, for which the whole is too narrow. A node that can
-    /// hold every partition is not: without it there are as many replicas fewer, or less, as there is less room.
-    pub(super) fn short_at(&self, problem: &Problem, size: u64) -> Vec<usize> {
-        let is_short = |node: &usize| problem.room(*node, size) < problem.shares.len() as u64;
+    /// The nodes that cannot hold every partition at this size. They still form a bottleneck: omitting a node that can
+    /// hold every partition lowers the required replicas by at most as much as it lowers the capacity.
+    pub(super) fn limiting_nodes(&self, problem: &Problem, size: u64) -> Vec<usize> {
+        let is_short = |node: &usize| problem.max_load(*node, size) < problem.partitions.len() as u64;
         self.nodes.iter().copied().filter(is_short).collect()
     }
 }
 
-/// For every partition what it would have if no node were ever full: the nodes where it is, then those that weighted
-/// rendezvous hashing ranks highest, so that partitions spread over nodes in proportion to capacity.
+/// Returns the set that each partition would have if no node were ever full. It prefers the current replicas, and then
+/// the nodes that weighted rendezvous hashing ranks best, which spreads partitions in proportion to capacity.
 pub(super) fn preferred(problem: &Problem) -> Vec<Vec<usize>> {
-    let shares = (0..).zip(&problem.shares);
-    shares
-        .map(|(partition, share)| preferred_set(problem, partition, share))
+    let partitions = (0..).zip(&problem.partitions);
+    partitions
+        .map(|(partition, constraints)| preferred_set(problem, partition, constraints))
         .collect()
 }
 
-fn preferred_set(problem: &Problem, partition: u32, share: &Share) -> Vec<usize> {
+fn preferred_set(problem: &Problem, partition: u32, constraints: &Constraints) -> Vec<usize> {
     let rank = |node: usize| {
         let Node { id, capacity_bytes, .. } = problem.nodes[node];
-        (share.is_new_to(node), score(partition, id, capacity_bytes))
+        (constraints.is_new_to(node), score(partition, id, capacity_bytes))
     };
-    match share.fate {
-        Fate::Left => share.before.clone(),
-        Fate::Free => problem
-            .cheapest(share, rank)
-            .expect("a share without a legal set is left"),
+    match constraints.mobility {
+        Mobility::Fixed => constraints.before.clone(),
+        Mobility::Movable => problem
+            .cheapest(constraints, rank)
+            .expect("a movable partition has a legal set"),
     }
 }
 
-/// The placement with the fewest moves for partitions of this size, or what is too narrow for them.
-pub(super) fn repair(problem: &Problem, start: &[Vec<usize>], size: u64) -> Result<Repaired, Bottleneck> {
-    let mut board = Board::new(problem, start.to_vec(), size);
+/// Returns the placement with the fewest moves for this partition size, or the bottleneck that rules the size out.
+pub(super) fn repair(problem: &Problem, start: &[Vec<usize>], size: u64) -> Result<Solution, Bottleneck> {
+    let mut graph = ExchangeGraph::new(problem, start.to_vec(), size);
     loop {
-        let routes = board.routes();
-        let mut too_full = (0..problem.nodes.len()).filter(|node| board.has_too_much(*node));
-        let Some(node) = too_full.next() else {
-            return Ok(Repaired {
-                prices: board.prices(),
-                sets: board.sets,
+        let routes = graph.routes();
+        let mut overloaded = (0..problem.nodes.len()).filter(|node| graph.is_overloaded(*node));
+        let Some(node) = overloaded.next() else {
+            return Ok(Solution {
+                prices: graph.prices(),
+                sets: graph.sets,
             });
         };
-        if board.is_far(&routes[node]) {
+        if graph.is_unreachable(&routes[node]) {
             let nodes: Vec<usize> = (0..problem.nodes.len())
-                .filter(|node| board.is_far(&routes[*node]))
+                .filter(|node| graph.is_unreachable(&routes[*node]))
                 .collect();
-            let replicas = nodes.iter().map(|node| board.load[*node]).sum();
+            let replicas = nodes.iter().map(|node| graph.load[*node]).sum();
             return Err(Bottleneck { nodes, replicas });
         }
-        board.follow(&routes, node);
+        graph.follow(&routes, node);
     }
 }

@@ -80,7 +80,7 @@ enum Phase<P, C, R> {
     Scanning(BTreeMap<NodeId, Snapshot<P>>),
 }
 
-/// What the responses of the current round reported in addition to the register's replies.
+/// The information that the responses of the current round carried in addition to the register's replies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Evidence<P> {
     /// A replica's current row disagrees with its version rows.
@@ -225,7 +225,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                     let ballots = (ballot_of(accepted.as_ref()), ballot_of(null.as_ref()));
                     self.evidence.ballots.insert(ballots);
                     self.evidence.disagrees |= !agrees;
-                    // Only some replicas may have been asked for the inline body.
+                    // The inline body may have been requested from only some of the replicas.
                     let nulls = null.into_iter().chain(self.evidence.null.take());
                     self.evidence.null = nulls.max_by_key(|null| null.content.is_whole());
                 }

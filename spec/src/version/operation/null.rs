@@ -43,7 +43,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             Content::Value(version),
             u64::MAX,
         );
-        // A later proposal is that of another request with the same operation ID, and says nothing about the first one.
+        // A later proposal is that of another request with the same operation ID, and implies nothing about the first
+        // one.
         self.chosen_null.get_or_insert(stamp);
         self.enter(Phase::ActivatingNull(write));
         self.drive(register::Input::Start(stamp))

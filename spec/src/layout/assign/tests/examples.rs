@@ -1,18 +1,18 @@
-//! Clusters as people have them, with the figures that one can work out by hand.
+//! Typical clusters, whose optimal placements can be worked out by hand.
 
 use super::*;
 
-fn three() -> Vec<Offer> {
+fn three() -> Vec<NodeSpec> {
     vec![storage(1, "a", TIB), storage(2, "b", TIB), storage(3, "c", TIB)]
 }
 
-fn three_and(node: Offer) -> Vec<Offer> {
+fn three_and(node: NodeSpec) -> Vec<NodeSpec> {
     [three(), vec![node]].concat()
 }
 
 #[test]
-fn three_equal_zones_hold_everything_each() {
-    let (placement, plan) = solve(&[], &Past::default(), &demand(three()));
+fn three_equal_zones_each_hold_every_partition() {
+    let (placement, plan) = solve(&[], &History::default(), &requirements(three()));
     assert_eq!([1, 2, 3].map(|node| load(&placement, node)), [256; 3]);
     assert_eq!(
         (placement.proof.partition_bytes, placement.usable_bytes()),
@@ -23,35 +23,35 @@ fn three_equal_zones_hold_everything_each() {
 }
 
 #[test]
-fn a_large_zone_is_no_larger_than_zones_need_it() {
+fn large_zone_adds_no_capacity_if_every_zone_is_required() {
     let large = three_and(storage(4, "c", 9 * TIB));
-    let (placement, _) = solve(&[], &Past::default(), &demand(large));
+    let (placement, _) = solve(&[], &History::default(), &requirements(large));
     assert_eq!([1, 2].map(|node| load(&placement, node)), [256; 2]);
     assert_eq!(load(&placement, 3) + load(&placement, 4), 256);
     assert_eq!(placement.usable_bytes(), TIB);
 }
 
 #[test]
-fn small_zones_share_what_a_large_one_may_not_have() {
+fn small_zones_share_the_replicas_that_must_be_outside_a_large_zone() {
     let nodes = vec![
         storage(1, "a", TIB),
         storage(2, "b", TIB),
         storage(3, "c", 9 * TIB),
         storage(4, "c", 9 * TIB),
     ];
-    let two_zones = Demand {
+    let two_zones = Requirements {
         redundancy: ZoneRedundancy::AtLeast(2),
-        ..demand(nodes)
+        ..requirements(nodes)
     };
-    let (placement, _) = solve(&[], &Past::default(), &two_zones);
+    let (placement, _) = solve(&[], &History::default(), &two_zones);
     assert_eq!([1, 2, 3, 4].map(|node| load(&placement, node)), [128, 128, 256, 256]);
     assert_eq!(placement.usable_bytes(), 2 * TIB);
     assert_eq!(placement.proof.bottleneck, BTreeSet::from([NodeId(1), NodeId(2)]));
 }
 
 #[test]
-fn a_fourth_zone_takes_its_share_and_nothing_else_moves() {
-    let (placement, plan) = change(&demand(three()), &demand(three_and(storage(4, "d", TIB))));
+fn adding_a_fourth_zone_moves_only_its_replicas() {
+    let (placement, plan) = solve_change(&requirements(three()), &requirements(three_and(storage(4, "d", TIB))));
     assert_eq!([1, 2, 3, 4].map(|node| load(&placement, node)), [192; 4]);
     assert_eq!((plan.moves, plan.bytes_to_move_at_most), (192, 192 * (TIB / 256)));
     assert_eq!(
@@ -72,104 +72,111 @@ fn a_fourth_zone_takes_its_share_and_nothing_else_moves() {
 }
 
 #[test]
-fn a_node_that_makes_no_room_gets_nothing() {
-    let (placement, plan) = change(&demand(three()), &demand(three_and(storage(4, "a", TIB))));
+fn node_that_adds_no_usable_capacity_gets_no_replicas() {
+    let (placement, plan) = solve_change(&requirements(three()), &requirements(three_and(storage(4, "a", TIB))));
     assert_eq!((plan.moves, load(&placement, 4)), (0, 0));
     assert_eq!(placement.usable_bytes(), TIB);
 }
 
 #[test]
-fn a_removed_node_costs_what_it_held() {
-    let (placement, plan) = change(&demand(three_and(storage(4, "d", TIB))), &demand(three()));
+fn removing_a_node_moves_only_its_replicas() {
+    let (placement, plan) = solve_change(&requirements(three_and(storage(4, "d", TIB))), &requirements(three()));
     assert_eq!([1, 2, 3].map(|node| load(&placement, node)), [256; 3]);
     assert_eq!(plan.moves, 192);
-    let gone = &plan.nodes[&NodeId(4)];
+    let removed = &plan.nodes[&NodeId(4)];
     assert_eq!(
-        (gone.change.capacity_bytes, gone.change.after, gone.change.loses),
+        (
+            removed.change.capacity_bytes,
+            removed.change.after,
+            removed.change.loses
+        ),
         (0, 0, 192)
     );
 }
 
 #[test]
-fn a_replacement_gets_what_its_predecessor_held() {
+fn replacement_node_gets_the_replicas_of_its_predecessor() {
     let replaced = vec![storage(1, "a", TIB), storage(2, "b", TIB), storage(4, "c", TIB)];
-    let (placement, plan) = change(&demand(three()), &demand(replaced));
+    let (placement, plan) = solve_change(&requirements(three()), &requirements(replaced));
     assert_eq!((plan.moves, load(&placement, 4)), (256, 256));
     assert_eq!(plan.zones["c"].gains, 256);
 }
 
 #[test]
-fn a_node_that_moves_to_another_zone_held_what_it_holds_in_the_old_one() {
+fn plan_counts_previous_replicas_in_the_old_zone_of_a_relocated_node() {
     let moved = vec![storage(1, "a", TIB), storage(2, "b", TIB), storage(3, "b", TIB)];
-    let (_, plan) = change(&demand(three()), &demand(moved));
+    let (_, plan) = solve_change(&requirements(three()), &requirements(moved));
     let replicas = |zone: &str| (plan.zones[zone].before, plan.zones[zone].after);
     assert_eq!((replicas("b"), replicas("c"), plan.moves), ((256, 512), (256, 0), 0));
 }
 
 #[test]
-fn a_zone_of_gateways_is_no_zone() {
+fn zone_with_only_gateways_does_not_count() {
     let nodes = three_and(gateway(4, "d"));
-    let (placement, plan) = solve(&[], &Past::default(), &demand(nodes.clone()));
+    let (placement, plan) = solve(&[], &History::default(), &requirements(nodes.clone()));
     assert_eq!((load(&placement, 4), placement.usable_bytes()), (0, TIB));
     assert_eq!(plan.zones["d"], Change::default());
-    let four_zones = Demand {
+    let four_zones = Requirements {
         replication_factor: 4,
         redundancy: ZoneRedundancy::AtLeast(4),
-        ..demand([nodes, vec![storage(5, "a", TIB)]].concat())
+        ..requirements([nodes, vec![storage(5, "a", TIB)]].concat())
     };
     assert_eq!(
-        assign(&four_zones, &Past::default()),
+        assign(&four_zones, &History::default()),
         Err(AssignError::TooFewZones { zones: 3, wanted: 4 })
     );
 }
 
 #[test]
-fn fewer_replicas_need_no_move_and_more_need_one_each() {
-    let two = Demand {
+fn only_raising_the_replication_factor_causes_moves() {
+    let two = Requirements {
         replication_factor: 2,
-        ..demand(three())
+        ..requirements(three())
     };
-    let (placement, plan) = change(&demand(three()), &two);
+    let (placement, plan) = solve_change(&requirements(three()), &two);
     assert_eq!((plan.moves, placement.usable_bytes()), (0, TIB / 171 * 256));
-    let (placement, plan) = change(&two, &demand(three()));
+    let (placement, plan) = solve_change(&two, &requirements(three()));
     assert_eq!((plan.moves, placement.usable_bytes()), (256, TIB));
 }
 
 #[test]
-fn without_zones_a_single_node_will_do() {
-    let alone = Demand {
+fn single_node_suffices_for_one_replica() {
+    let alone = Requirements {
         replication_factor: 1,
-        ..demand(vec![storage(7, "a", 1000)])
+        ..requirements(vec![storage(7, "a", 1000)])
     };
-    let (placement, _) = solve(&[], &Past::default(), &alone);
+    let (placement, _) = solve(&[], &History::default(), &alone);
     assert_eq!((load(&placement, 7), placement.proof.partition_bytes), (256, 3));
 }
 
 #[test]
-fn partners_are_many_so_that_a_lost_node_is_restored_from_many() {
+fn node_shares_partitions_with_all_nodes_of_other_zones() {
     let nodes = (1..=12).map(|id| storage(id, ["a", "b", "c"][id as usize % 3], TIB));
-    let (placement, _) = solve(&[], &Past::default(), &demand(nodes.collect()));
+    let (placement, _) = solve(&[], &History::default(), &requirements(nodes.collect()));
     let of_first = placement.replicas.iter().filter(|nodes| nodes.contains(&NodeId(1)));
     let partners: BTreeSet<&NodeId> = of_first.flatten().collect();
-    // All of the other two zones, and itself.
+    // The partners are the eight nodes of the other two zones, and the node itself.
     assert_eq!(partners.len(), 9);
 }
 
 #[test]
-fn a_price_on_a_node_with_room_proves_nothing() {
-    let (before, now) = (demand(three()), demand(three_and(storage(4, "c", TIB))));
-    let (first, _) = solve(&[], &Past::default(), &before);
-    let (mut lie, _) = solve(&[], &after(&first), &now);
-    // Everything moves from node 3 to node 4, and node 3 is said to be so dear that this is no dearer than staying.
-    lie.replicas = vec![[1, 2, 4].map(NodeId).to_vec(); 256];
-    lie.proof.prices = BTreeMap::from([(NodeId(3), 1)]);
-    assert_eq!(check(&now, &after(&first), &lie), Err(Violation::Price(NodeId(3))));
-    lie.proof.prices.clear();
-    assert_eq!(check(&now, &after(&first), &lie), Err(Violation::Moves(Partition(0))));
+fn price_on_a_node_with_free_capacity_is_rejected() {
+    let (before, now) = (requirements(three()), requirements(three_and(storage(4, "c", TIB))));
+    let (first, _) = solve(&[], &History::default(), &before);
+    let (mut forged, _) = solve(&[], &after(&first), &now);
+    // The forgery moves everything from node 3 to node 4, and sets a price on node 3 at which staying costs as much.
+    forged.replicas = vec![[1, 2, 4].map(NodeId).to_vec(); 256];
+    forged.proof.prices = BTreeMap::from([(NodeId(3), 1)]);
+    assert_eq!(check(&now, &after(&first), &forged), Err(Violation::Price(NodeId(3))));
+    forged.proof.prices.clear();
+    assert_eq!(
+        check(&now, &after(&first), &forged),
+        Err(Violation::Moves(Partition(0)))
+    );
 }
 
 #[test]
-fn places_are_those_of_the_members() {
+fn assignment_uses_indices_into_all_members() {
     let member = |id| Member {
         id: NodeId(id),
         role: match id {
@@ -181,67 +188,76 @@ fn places_are_those_of_the_members() {
     let members: Vec<Member> = (1..=4).map(member).collect();
     let (placement, _) = solve(
         &[],
-        &Past::default(),
-        &demand(members.iter().map(Offer::from).collect()),
+        &History::default(),
+        &requirements(members.iter().map(NodeSpec::from).collect()),
     );
     assert_eq!(placement.as_places(&members), Some(vec![vec![0, 2, 3]; 256]));
     assert_eq!(placement.as_places(&members[..3]), None);
 }
 
 #[test]
-fn nonsense_is_refused_with_a_word_on_what_to_do() {
-    let refused = |demand: Demand, error: AssignError| {
-        assert_eq!(assign(&demand, &Past::default()), Err(error.clone()));
+fn invalid_requirements_are_rejected_with_advice() {
+    let assert_rejected = |requirements: Requirements, error: AssignError| {
+        assert_eq!(assign(&requirements, &History::default()), Err(error.clone()));
         assert!(error.to_string().contains(": "), "{error}");
     };
-    let with = |change: &dyn Fn(&mut Demand)| {
-        let mut demand = demand(three());
-        change(&mut demand);
-        demand
+    let with = |change: &dyn Fn(&mut Requirements)| {
+        let mut requirements = requirements(three());
+        change(&mut requirements);
+        requirements
     };
-    refused(with(&|demand| demand.partitions = 100), AssignError::Partitions(100));
-    refused(
-        with(&|demand| demand.partitions = 65_536),
+    assert_rejected(
+        with(&|requirements| requirements.partitions = 100),
+        AssignError::Partitions(100),
+    );
+    assert_rejected(
+        with(&|requirements| requirements.partitions = 65_536),
         AssignError::Partitions(65_536),
     );
-    refused(with(&|demand| demand.partitions = 0), AssignError::Partitions(0));
-    refused(with(&|demand| demand.replication_factor = 0), AssignError::NoReplicas);
-    refused(
-        with(&|demand| demand.replication_factor = 4),
+    assert_rejected(
+        with(&|requirements| requirements.partitions = 0),
+        AssignError::Partitions(0),
+    );
+    assert_rejected(
+        with(&|requirements| requirements.replication_factor = 0),
+        AssignError::NoReplicas,
+    );
+    assert_rejected(
+        with(&|requirements| requirements.replication_factor = 4),
         AssignError::TooFewNodes {
             storage_nodes: 3,
             replication_factor: 4,
         },
     );
-    refused(
-        with(&|demand| demand.redundancy = ZoneRedundancy::AtLeast(4)),
+    assert_rejected(
+        with(&|requirements| requirements.redundancy = ZoneRedundancy::AtLeast(4)),
         AssignError::Redundancy {
             zones: 4,
             replication_factor: 3,
         },
     );
-    refused(
-        with(&|demand| demand.nodes[1].zone = "a".to_string()).with_zones(3),
+    assert_rejected(
+        with(&|requirements| requirements.nodes[1].zone = "a".to_string()).with_zones(3),
         AssignError::TooFewZones { zones: 2, wanted: 3 },
     );
-    refused(
-        with(&|demand| demand.nodes[2] = storage(3, "c", 0)),
+    assert_rejected(
+        with(&|requirements| requirements.nodes[2] = storage(3, "c", 0)),
         AssignError::NoCapacity(NodeId(3)),
     );
-    refused(
-        with(&|demand| demand.nodes[2] = storage(2, "c", 1)),
+    assert_rejected(
+        with(&|requirements| requirements.nodes[2] = storage(2, "c", 1)),
         AssignError::NamedTwice(NodeId(2)),
     );
-    refused(
-        with(&|demand| demand.nodes[2] = storage(3, "c", u64::MAX)),
+    assert_rejected(
+        with(&|requirements| requirements.nodes[2] = storage(3, "c", u64::MAX)),
         AssignError::CapacityTooLarge,
     );
-    refused(
-        demand((0..1025).map(|id| storage(id, "a", 1)).collect()),
+    assert_rejected(
+        requirements((0..1025).map(|id| storage(id, "a", 1)).collect()),
         AssignError::TooManyNodes(1025),
     );
-    refused(
-        with(&|demand| demand.nodes[2] = storage(3, "c", 255)),
+    assert_rejected(
+        with(&|requirements| requirements.nodes[2] = storage(3, "c", 255)),
         AssignError::CapacityTooSmall {
             nodes: vec![NodeId(3)],
             replicas: 256,
@@ -249,7 +265,7 @@ fn nonsense_is_refused_with_a_word_on_what_to_do() {
     );
 }
 
-impl Demand {
+impl Requirements {
     fn with_zones(mut self, zones: u8) -> Self {
         self.redundancy = ZoneRedundancy::AtLeast(zones);
         self

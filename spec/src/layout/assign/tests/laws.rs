@@ -1,73 +1,73 @@
-//! Laws that hold for every demand and every past.
+//! Properties that hold for all requirements and histories.
 
-use super::twin::{choices, value};
+use super::brute_force::{choices, size_and_moves};
 use super::*;
 use proptest::collection::{btree_map, btree_set, vec as vectors};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use proptest::sample::{Index, select, subsequence};
 
-/// A demand that names enough nodes and zones, after some past.
+/// A placement problem with enough nodes and zones.
 #[derive(Clone, Debug)]
 pub(super) struct Instance {
-    pub(super) demand: Demand,
-    pub(super) past: Past,
+    pub(super) requirements: Requirements,
+    pub(super) history: History,
 }
 
-/// Clusters of up to so many nodes, 2 to the power of so many partitions, and so many replicas.
+/// Generates problems with up to `nodes_max` nodes, 2^`partitions_log_max` partitions and `replicas_max` replicas.
 pub(super) fn instances(
     nodes_max: usize,
     partitions_log_max: u32,
     replicas_max: u8,
 ) -> impl Strategy<Value = Instance> {
-    let offers = vectors((0..4_usize, 0..60_u64, 1..8_u64), 1..=nodes_max).prop_map(|nodes| {
-        let offer = |(id, (zone, bytes, scale)): (u64, (usize, u64, u64))| match bytes {
+    let specs = vectors((0..4_usize, 0..60_u64, 1..8_u64), 1..=nodes_max).prop_map(|nodes| {
+        let spec = |(id, (zone, bytes, scale)): (u64, (usize, u64, u64))| match bytes {
             0 => gateway(id, ["a", "b", "c", "d"][zone]),
             bytes => storage(id, ["a", "b", "c", "d"][zone], bytes * scale),
         };
-        (1..).zip(nodes).map(offer).collect::<Vec<Offer>>()
+        (1..).zip(nodes).map(spec).collect::<Vec<NodeSpec>>()
     });
     let numbers = (0..=partitions_log_max, 1..=replicas_max, 0..=replicas_max);
-    let demands = (offers, numbers).prop_filter_map("too few nodes or zones", |(nodes, numbers)| {
+    let demands = (specs, numbers).prop_filter_map("too few nodes or zones", |(nodes, numbers)| {
         let (partitions_log, replication_factor, zones) = numbers;
         let redundancy = match zones {
             0 => ZoneRedundancy::Maximum,
             zones => ZoneRedundancy::AtLeast(zones),
         };
-        let demand = Demand {
+        let requirements = Requirements {
             nodes,
             partitions: 1 << partitions_log,
             replication_factor,
             redundancy,
         };
-        match assign(&demand, &Past::default()) {
-            Ok(_) | Err(AssignError::CapacityTooSmall { .. }) => Some(demand),
+        match assign(&requirements, &History::default()) {
+            Ok(_) | Err(AssignError::CapacityTooSmall { .. }) => Some(requirements),
             Err(_) => None,
         }
     });
-    demands.prop_flat_map(move |demand| {
-        let past = pasts(nodes_max as u64, &demand);
-        (Just(demand), past).prop_map(|(demand, past)| Instance { demand, past })
+    demands.prop_flat_map(move |requirements| {
+        let history = histories(nodes_max as u64, &requirements);
+        (Just(requirements), history).prop_map(|(requirements, history)| Instance { requirements, history })
     })
 }
 
-/// What there may have been: nothing, or anything. Nodes that are gone occur in it.
-fn pasts(nodes_max: u64, demand: &Demand) -> impl Strategy<Value = Past> + use<> {
+/// Generates an empty or arbitrary previous placement, which can include removed nodes.
+fn histories(nodes_max: u64, requirements: &Requirements) -> impl Strategy<Value = History> + use<> {
     let ids: Vec<NodeId> = (1..=nodes_max + 1).map(NodeId).collect();
-    let partitions = demand.partitions as usize;
+    let partitions = requirements.partitions as usize;
     let sets = subsequence(ids.clone(), 1..=ids.len().min(4)).prop_shuffle();
     let previous = vectors(sets, partitions).prop_flat_map(|previous| select(vec![vec![], previous.clone(), previous]));
-    let partition = (0..demand.partitions as u16).prop_map(Partition);
-    let some_nodes = btree_set((0..ids.len()).prop_map(move |place| ids[place]), 0..3);
+    let partition = (0..requirements.partitions as u16).prop_map(Partition);
+    let some_nodes = btree_set((0..ids.len()).prop_map(move |index| ids[index]), 0..3);
     let barred = btree_map(partition.clone(), some_nodes, 0..partitions.min(5));
     let pinned = btree_set(partition, 0..2);
-    (previous, barred, pinned).prop_map(|(previous, barred, pinned)| Past {
+    (previous, barred, pinned).prop_map(|(previous, barred, pinned)| History {
         pinned: if previous.is_empty() { BTreeSet::new() } else { pinned },
         previous,
         barred,
     })
 }
 
-/// Is every partition on a set that it may have?
+/// Whether every partition is on a set that is allowed for it.
 fn is_legal(instance: &Instance, replicas: &[Vec<NodeId>]) -> bool {
     let sets = (0..).zip(replicas);
     sets.fold(true, |legal, (partition, set)| {
@@ -79,96 +79,99 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(600))]
 
     #[test]
-    fn what_is_found_is_legal_and_proven(instance in instances(9, 5, 4)) {
-        if let Ok(placement) = assign(&instance.demand, &instance.past) {
+    fn computed_placement_is_legal_and_verifies(instance in instances(9, 5, 4)) {
+        if let Ok(placement) = assign(&instance.requirements, &instance.history) {
             prop_assert!(is_legal(&instance, &placement.replicas));
-            let verified = check(&instance.demand, &instance.past, &placement).unwrap();
-            let (size, moves) = value(&instance, &placement.replicas);
+            let verified = check(&instance.requirements, &instance.history, &placement).unwrap();
+            let (size, moves) = size_and_moves(&instance, &placement.replicas);
             prop_assert!(size >= placement.proof.partition_bytes);
             prop_assert_eq!(verified.moves(), moves);
-            prop_assert_eq!(Plan::new(&[], &instance.past, &instance.demand, &placement).moves, moves);
+            prop_assert_eq!(Plan::new(&[], &instance.history, &instance.requirements, &placement).moves, moves);
         }
     }
 
     #[test]
-    fn the_order_in_which_things_are_named_does_not_matter(
+    fn placement_does_not_depend_on_input_order(
         (instance, shuffled) in instances(8, 4, 3).prop_flat_map(|instance| {
-            let nodes = Just(instance.demand.nodes.clone()).prop_shuffle();
+            let nodes = Just(instance.requirements.nodes.clone()).prop_shuffle();
             (Just(instance), nodes)
         })
     ) {
         let mut other = instance.clone();
-        other.demand.nodes = shuffled;
-        other.past.previous.iter_mut().for_each(|set| set.reverse());
-        prop_assert_eq!(assign(&instance.demand, &instance.past), assign(&other.demand, &other.past));
+        other.requirements.nodes = shuffled;
+        other.history.previous.iter_mut().for_each(|set| set.reverse());
+        prop_assert_eq!(assign(&instance.requirements, &instance.history), assign(&other.requirements, &other.history));
     }
 
     #[test]
-    fn once_placed_nothing_moves(instance in instances(8, 4, 3)) {
-        let fresh = Past::default();
-        if let Ok(placement) = assign(&instance.demand, &fresh) {
-            let again = assign(&instance.demand, &after(&placement)).unwrap();
+    fn solving_unchanged_requirements_again_moves_nothing(instance in instances(8, 4, 3)) {
+        let fresh = History::default();
+        if let Ok(placement) = assign(&instance.requirements, &fresh) {
+            let again = assign(&instance.requirements, &after(&placement)).unwrap();
             prop_assert_eq!(&again.replicas, &placement.replicas);
             prop_assert_eq!(again.proof.partition_bytes, placement.proof.partition_bytes);
         }
     }
 
     #[test]
-    fn a_changed_placement_is_accepted_only_if_it_is_as_good(
+    fn mutated_placement_verifies_only_if_it_is_still_optimal(
         instance in instances(6, 3, 3),
         changes in vectors((any::<Index>(), any::<Index>(), any::<Index>()), 1..4),
     ) {
-        if let Ok(placement) = assign(&instance.demand, &instance.past) {
+        if let Ok(placement) = assign(&instance.requirements, &instance.history) {
             let mut changed = placement.clone();
             for (partition, replica, node) in changes {
                 let set = partition.get_mut(&mut changed.replicas);
                 if !set.is_empty() {
-                    *replica.get_mut(set) = node.get(&instance.demand.nodes).node;
+                    *replica.get_mut(set) = node.get(&instance.requirements.nodes).node;
                     set.sort();
                 }
             }
-            let (size, moves) = value(&instance, &changed.replicas);
+            let (size, moves) = size_and_moves(&instance, &changed.replicas);
             let is_as_good = is_legal(&instance, &changed.replicas)
                 && size >= placement.proof.partition_bytes
-                && moves == value(&instance, &placement.replicas).1;
-            let accepted = check(&instance.demand, &instance.past, &changed);
+                && moves == size_and_moves(&instance, &placement.replicas).1;
+            let accepted = check(&instance.requirements, &instance.history, &changed);
             prop_assert!(accepted.is_err() || is_as_good, "{:?}", accepted);
         }
     }
 
     #[test]
-    fn a_changed_proof_is_rejected(instance in instances(6, 3, 3), less in any::<u64>(), more in any::<u64>()) {
-        let Ok(placement) = assign(&instance.demand, &instance.past) else { return Ok(()) };
+    fn forged_proof_is_rejected(instance in instances(6, 3, 3), less in any::<u64>(), more in any::<u64>()) {
+        let Ok(placement) = assign(&instance.requirements, &instance.history) else { return Ok(()) };
         let less = 1 + less % placement.proof.partition_bytes;
-        let lies: [fn(&mut Placement, u64, u64); 8] = [
-            |lie, _, _| lie.proof.partition_bytes -= 1,
-            |lie, less, _| lie.proof.partition_bytes -= less,
-            |lie, _, more| lie.proof.partition_bytes += 1 + more % (1 << 40),
-            |lie, _, _| lie.proof.bottleneck.clear(),
-            |lie, _, _| lie.replicas[0].clear(),
-            |lie, _, _| lie.replicas.clear(),
-            |lie, _, _| lie.replicas[0].extend_from_within(..1),
-            |lie, _, _| lie.proof.left = BTreeSet::from_iter(lie.proof.left.is_empty().then_some(Partition(0))),
+        let forgeries: [fn(&mut Placement, u64, u64); 8] = [
+            |forged, _, _| forged.proof.partition_bytes -= 1,
+            |forged, less, _| forged.proof.partition_bytes -= less,
+            |forged, _, more| forged.proof.partition_bytes += 1 + more % (1 << 40),
+            |forged, _, _| forged.proof.bottleneck.clear(),
+            |forged, _, _| forged.replicas[0].clear(),
+            |forged, _, _| forged.replicas.clear(),
+            |forged, _, _| forged.replicas[0].extend_from_within(..1),
+            |forged, _, _| forged.proof.left = BTreeSet::from_iter(forged.proof.left.is_empty().then_some(Partition(0))),
         ];
-        for (number, lie) in lies.iter().enumerate() {
+        for (number, forged) in forgeries.iter().enumerate() {
             let mut changed = placement.clone();
-            lie(&mut changed, less, more);
-            prop_assert!(check(&instance.demand, &instance.past, &changed).is_err(), "lie {}", number);
+            forged(&mut changed, less, more);
+            prop_assert!(check(&instance.requirements, &instance.history, &changed).is_err(), "forgery {}", number);
         }
     }
 }
 
-/// Clusters as they are, from 3 nodes to 100 in up to ten zones; each then loses nodes and gets others.
-fn clusters() -> impl Strategy<Value = (Demand, Demand)> {
+/// Generates realistic clusters of 3 to 100 nodes in up to ten zones, before and after nodes are removed and added.
+fn clusters() -> impl Strategy<Value = (Requirements, Requirements)> {
     let zone = |zone: usize| ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"][zone];
     (3..=100_usize, 1..=10_usize).prop_flat_map(move |(nodes, zones)| {
-        let offers = vectors((0..zones, 1..=16_u64), nodes + 5);
-        (offers, 0..=nodes / 4).prop_map(move |(offers, gone)| {
-            let offers = (1..).zip(offers);
-            let offers: Vec<Offer> = offers
-                .map(|(id, (place, tib))| storage(id, zone(place), tib * TIB))
+        let specs = vectors((0..zones, 1..=16_u64), nodes + 5);
+        (specs, 0..=nodes / 4).prop_map(move |(specs, removed)| {
+            let specs = (1..).zip(specs);
+            let specs: Vec<NodeSpec> = specs
+                .map(|(id, (index, tib))| storage(id, zone(index), tib * TIB))
                 .collect();
-            (demand(offers[..nodes].to_vec()), demand(offers[gone..].to_vec()))
+            (
+                requirements(specs[..nodes].to_vec()),
+                requirements(specs[removed..].to_vec()),
+            )
         })
     })
 }
@@ -176,10 +179,10 @@ fn clusters() -> impl Strategy<Value = (Demand, Demand)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// `change` has both placements checked: that no partition could be larger, and that no placement has fewer moves.
+    /// `solve_change` verifies that both placements have the maximum partition size and the minimum number of moves.
     #[test]
-    fn clusters_of_any_size_are_placed_and_proven((first, second) in clusters()) {
-        let (placement, plan) = change(&first, &second);
+    fn placements_of_up_to_100_nodes_verify((first, second) in clusters()) {
+        let (placement, plan) = solve_change(&first, &second);
         prop_assert_eq!(placement.replicas.len(), 256);
         prop_assert!(plan.moves <= 3 * 256);
     }

@@ -1,9 +1,9 @@
-//! Examples told by hand, laws over random demands, and a twin that tries everything.
+//! Worked examples, property tests on random inputs, and a comparison with a brute-force solver.
 
+mod brute_force;
+mod constraints;
 mod examples;
 mod laws;
-mod stays;
-mod twin;
 
 use super::*;
 use alloc::format;
@@ -12,9 +12,8 @@ use alloc::vec;
 
 const TIB: u64 = 1 << 40;
 
-/// A storage node.
-fn storage(id: u64, zone: &str, capacity_bytes: u64) -> Offer {
-    Offer {
+fn storage(id: u64, zone: &str, capacity_bytes: u64) -> NodeSpec {
+    NodeSpec {
         node: NodeId(id),
         zone: zone.to_string(),
         role: Role::Storage { capacity_bytes },
@@ -22,16 +21,16 @@ fn storage(id: u64, zone: &str, capacity_bytes: u64) -> Offer {
     }
 }
 
-fn gateway(id: u64, zone: &str) -> Offer {
-    Offer {
+fn gateway(id: u64, zone: &str) -> NodeSpec {
+    NodeSpec {
         role: Role::Gateway,
         ..storage(id, zone, 0)
     }
 }
 
-/// 256 partitions, three replicas, as many zones as possible.
-fn demand(nodes: Vec<Offer>) -> Demand {
-    Demand {
+/// Requires 256 partitions with three replicas, in as many zones as possible.
+fn requirements(nodes: Vec<NodeSpec>) -> Requirements {
+    Requirements {
         nodes,
         partitions: 256,
         replication_factor: 3,
@@ -39,29 +38,29 @@ fn demand(nodes: Vec<Offer>) -> Demand {
     }
 }
 
-fn after(placement: &Placement) -> Past {
-    Past {
+fn after(placement: &Placement) -> History {
+    History {
         previous: placement.replicas.clone(),
-        ..Past::default()
+        ..History::default()
     }
 }
 
-/// A placement that was checked, and its plan after a first demand.
-fn solve(before: &[Offer], past: &Past, demand: &Demand) -> (Placement, Plan) {
-    let placement = assign(demand, past).unwrap();
-    let verified = check(demand, past, &placement).unwrap();
-    let plan = Plan::new(before, past, demand, &placement);
+/// Computes and verifies a placement, and returns it with its plan. `before` lists the previous nodes.
+fn solve(before: &[NodeSpec], history: &History, requirements: &Requirements) -> (Placement, Plan) {
+    let placement = assign(requirements, history).unwrap();
+    let verified = check(requirements, history, &placement).unwrap();
+    let plan = Plan::new(before, history, requirements, &placement);
     assert_eq!((verified.placement(), verified.moves()), (&placement, plan.moves));
     (placement, plan)
 }
 
-/// The placement of a first demand, and the one that follows when the demand changes.
-fn change(first: &Demand, second: &Demand) -> (Placement, Plan) {
-    let (before, _) = solve(&[], &Past::default(), first);
+/// Solves `first` for a new cluster, and returns the solution after the requirements change to `second`.
+fn solve_change(first: &Requirements, second: &Requirements) -> (Placement, Plan) {
+    let (before, _) = solve(&[], &History::default(), first);
     solve(&first.nodes, &after(&before), second)
 }
 
-/// How many partitions a node holds.
+/// The number of partitions that a node holds.
 fn load(placement: &Placement, node: u64) -> usize {
     let holds = |nodes: &&Vec<NodeId>| nodes.contains(&NodeId(node));
     placement.replicas.iter().filter(holds).count()

@@ -10,46 +10,46 @@ use serde::{Deserialize, Serialize};
 use crate::layout::table::{Member, Partition};
 use crate::quorum::NodeId;
 
-/// More partitions than this are not planned for.
+/// The maximum number of partitions.
 pub const PARTITIONS_MAX: u32 = 32_768;
-/// More nodes than this are not planned for: the table of exchanges grows with their square.
+/// The maximum number of nodes. The exchange graph grows with the square of their number.
 pub const NODES_MAX: usize = 1_024;
-/// More bytes than this, over all nodes, are taken for a slip of units.
+/// The maximum total capacity of all nodes. A larger total is assumed to be a mistake in the units.
 pub const CAPACITY_MAX_BYTES: u64 = 1 << 63;
 
-/// A node that offers itself to the cluster.
+/// The description of a node, as an input to placement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Offer {
-    /// Its identity.
+pub struct NodeSpec {
+    /// The node's ID.
     pub node: NodeId,
-    /// Nodes of one zone fail together.
+    /// The node's zone. Nodes in one zone can fail together.
     pub zone: String,
-    /// What it does.
+    /// The node's role and capacity.
     pub role: Role,
-    /// Words for people; no placement depends on them.
+    /// Labels for operators. They do not affect the placement.
     pub tags: Vec<String>,
 }
 
-/// What a node does.
+/// A node's function in a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// It stores partitions.
+    /// The node stores partitions.
     Storage {
-        /// Bytes that it offers.
+        /// The node's capacity, in bytes.
         capacity_bytes: u64,
     },
-    /// It answers clients and stores nothing.
+    /// The node serves clients and stores no data.
     Gateway,
-    /// It was away when the layout was made. It stores nothing until a later one gives it partitions again, and takes part in
-    /// nothing until then, like a gateway.
+    /// A storage node that was offline when the layout was created. Like a gateway, it stores no data and is in no
+    /// quorum, until a later layout assigns partitions to it again.
     Absent {
-        /// Bytes that it offers when it is back.
+        /// The capacity that the node will have when it returns, in bytes.
         capacity_bytes: u64,
     },
 }
 
 impl Role {
-    /// Does it store partitions?
+    /// Whether a node with this role stores partitions.
     pub fn stores(self) -> bool {
         match self {
             Role::Storage { .. } => true,
@@ -57,9 +57,10 @@ impl Role {
         }
     }
 
-    /// What becomes of it, whether the node is away now or not.
-    pub fn when(self, is_away: bool) -> Self {
-        match (self, is_away) {
+    /// Returns `Absent` for a storage node that is offline, and `Storage` for one that is online. A gateway is
+    /// unchanged.
+    pub fn when(self, is_offline: bool) -> Self {
+        match (self, is_offline) {
             (Role::Storage { capacity_bytes } | Role::Absent { capacity_bytes }, true) => {
                 Role::Absent { capacity_bytes }
             }
@@ -70,7 +71,7 @@ impl Role {
         }
     }
 
-    /// The bytes that it offers: none, if it stores nothing.
+    /// The capacity that is available for placement, in bytes. It is zero for a gateway or an absent node.
     pub fn capacity_bytes(self) -> u64 {
         match self {
             Role::Storage { capacity_bytes } => capacity_bytes,
@@ -79,98 +80,100 @@ impl Role {
     }
 }
 
-/// In how many zones every partition must be.
+/// The number of zones that the replicas of every partition must span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ZoneRedundancy {
-    /// In at least so many.
+    /// At least this number of zones.
     AtLeast(u8),
-    /// In as many as there are, up to one for each replica.
+    /// All zones that have storage nodes, up to one for each replica.
     Maximum,
 }
 
-/// What a layout is to provide.
+/// The requirements that a placement must meet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Demand {
+pub struct Requirements {
     /// The nodes, in any order.
-    pub nodes: Vec<Offer>,
-    /// The number of partitions: a power of two, fixed when the cluster is made.
+    pub nodes: Vec<NodeSpec>,
+    /// The number of partitions. It is a power of two, and is fixed when the cluster is created.
     pub partitions: u32,
-    /// Replicas per partition.
+    /// The number of replicas per partition.
     pub replication_factor: u8,
-    /// Zones per partition.
+    /// The minimum number of zones per partition.
     pub redundancy: ZoneRedundancy,
 }
 
-/// What is there already and what it forbids. The default is a cluster that has nothing yet.
+/// The existing placement, and the constraints that a transition in progress imposes. The default is a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Past {
-    /// For each partition its replicas in the newest layout; empty if there is none.
+pub struct History {
+    /// The replicas of each partition in the newest layout. It is empty for a new cluster.
     pub previous: Vec<Vec<NodeId>>,
-    /// Nodes that may not get the partition; see [`barred`].
+    /// For each partition, the nodes to which it must not be assigned; see [`barred`].
     pub barred: BTreeMap<Partition, BTreeSet<NodeId>>,
-    /// Partitions that are to be left as they are.
+    /// The partitions that must stay on their current nodes.
     pub pinned: BTreeSet<Partition>,
 }
 
-/// Why there is no placement. Nothing was changed; the words say what to do.
+/// The reason why no placement exists. Its message states how to correct the requirements.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AssignError {
     /// The number of partitions is not a power of two up to [`PARTITIONS_MAX`].
     Partitions(u32),
-    /// The number of partitions is another than that of the previous layout.
+    /// The number of partitions differs from that of the previous layout.
     PartitionsChanged {
-        /// In the previous layout.
+        /// The number in the previous layout.
         before: usize,
-        /// Asked for.
+        /// The requested number.
         now: u32,
     },
     /// There are more than [`NODES_MAX`] nodes.
     TooManyNodes(usize),
-    /// A node is named twice.
+    /// A node is listed twice.
     NamedTwice(NodeId),
-    /// A storage node offers no bytes.
+    /// A storage node has a capacity of zero.
     NoCapacity(NodeId),
-    /// All capacities together are more than [`CAPACITY_MAX_BYTES`].
+    /// The total capacity exceeds [`CAPACITY_MAX_BYTES`].
     CapacityTooLarge,
-    /// No replicas are asked for.
+    /// The replication factor is zero.
     NoReplicas,
     /// There are fewer storage nodes than replicas.
     TooFewNodes {
-        /// Storage nodes, gateways not counted.
+        /// The number of storage nodes, excluding gateways and absent nodes.
         storage_nodes: usize,
-        /// Replicas asked for.
+        /// The requested number of replicas.
         replication_factor: u8,
     },
-    /// A partition cannot be in no zone, nor in more zones than it has replicas.
+    /// The requested number of zones is zero, or exceeds the replication factor.
     Redundancy {
-        /// Zones asked for.
+        /// The requested number of zones.
         zones: u8,
-        /// Replicas asked for.
+        /// The requested number of replicas.
         replication_factor: u8,
     },
-    /// There are fewer zones with storage nodes than asked for.
+    /// Fewer zones have storage nodes than were requested.
     TooFewZones {
-        /// Zones with storage nodes.
+        /// The number of zones with storage nodes.
         zones: usize,
-        /// Zones asked for.
+        /// The requested number of zones.
         wanted: usize,
     },
-    /// The partition can neither get new nodes nor be left as it is, for it was on a node that is gone.
+    /// The partition is pinned or has no legal set of nodes, but cannot stay unchanged either, because it has no
+    /// previous replicas or one of them is no longer a storage node.
     Stuck(Partition),
-    /// However small partitions are, these nodes cannot hold as many as they must.
+    /// These nodes cannot hold the replicas that they must hold, even at a partition size of one byte.
     CapacityTooSmall {
         /// The nodes that are too small.
         nodes: Vec<NodeId>,
-        /// The replicas that they must hold between them, each of one byte or more.
+        /// The minimum total number of replicas on these nodes.
         replicas: u64,
     },
 }
 
-/// The nodes that may not get a partition, whose replicas in every active layout are given, oldest first.
+/// Returns the nodes to which the next layout must not assign a partition. `active` lists the partition's replicas in
+/// every active layout, oldest first.
 ///
-/// A node that lost the partition in a running transition may still be asked for what it held, so it must not start it
-/// afresh at the same time: it may hold the partition in the next layout only if it does so in the newest, or did not in
-/// any active one.
+/// A node that has left the partition during a transition in progress can still receive requests for its old rows, so
+/// it must not re-enter with empty state. A node is therefore eligible only if it holds the partition in the newest
+/// layout, or in no active layout.
 pub fn barred(active: &[Vec<NodeId>]) -> BTreeSet<NodeId> {
     let Some((newest, older)) = active.split_last() else {
         return BTreeSet::new();
@@ -179,9 +182,9 @@ pub fn barred(active: &[Vec<NodeId>]) -> BTreeSet<NodeId> {
     held.filter(|node| !newest.contains(node)).collect()
 }
 
-impl From<&Member> for Offer {
+impl From<&Member> for NodeSpec {
     fn from(member: &Member) -> Self {
-        Offer {
+        NodeSpec {
             node: member.id,
             zone: member.zone.clone(),
             role: member.role,

@@ -22,71 +22,80 @@ use crate::quorum::{NodeId, Verdict, Vote};
 use crate::register::{Accepted, Cell, Value};
 use crate::stamp::Stamp;
 
-/// What is left for a sync to do after its sources have told their summaries.
+/// The work that remains for a sync after it has compared its digests with those of its sources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Compared {
+pub struct DigestComparison {
     floor: Stamp,
     left: LeafSet,
-    said: Announcement,
+    announcement: Announcement,
 }
 
 impl Sources {
-    /// The leaves of rows that a node with the tree `own` must still pull; `None` until a quorum has replied.
-    pub fn compare<R: Rules>(&self, own: &Tree, told: &BTreeMap<NodeId, Summary>) -> Option<Compared> {
-        let mut compared = self.compare_references::<R>(own, told)?;
+    /// Determines the leaves that a node with the tree `own` must still pull. Returns `None` until a quorum has
+    /// replied.
+    pub fn compare<R: Rules>(&self, own: &Tree, summaries: &BTreeMap<NodeId, Summary>) -> Option<DigestComparison> {
+        let mut compared = self.compare_references::<R>(own, summaries)?;
         if self.is_only_source() {
             compared.left = Leaf::all().collect();
         }
         Some(compared)
     }
 
-    /// The same for a partition of blocks. References have no promises, so equal digests always suffice.
-    pub fn compare_references<R: Rules>(&self, own: &Tree, told: &BTreeMap<NodeId, Summary>) -> Option<Compared> {
+    /// As [`compare`](Self::compare), for a block partition. References have no promises, so equal digests always
+    /// suffice.
+    pub fn compare_references<R: Rules>(
+        &self,
+        own: &Tree,
+        summaries: &BTreeMap<NodeId, Summary>,
+    ) -> Option<DigestComparison> {
         let missing = if R::lacks(Flaw::ComparedToOne) { usize::MAX } else { 0 };
-        let left = differing(own, told, |is_counted| {
+        let left = differing(own, summaries, |is_counted| {
             let vote = |node| if is_counted(node) { Vote::Yes } else { Vote::No };
             self.pulled.verdict_short_of(missing, vote) == Verdict::Reached
         })?;
-        let floors = told.values().map(|summary| summary.floor);
-        Some(Compared {
+        let floors = summaries.values().map(|summary| summary.floor);
+        Some(DigestComparison {
             floor: floors
                 .filter(|_| !R::lacks(Flaw::FloorNotSynced))
                 .max()
                 .unwrap_or_default(),
             left,
-            said: self.announcement(),
+            announcement: self.announcement(),
         })
     }
 }
 
-impl Compared {
-    /// The own floor has to be raised to this one, and be durable, before anything else.
+impl DigestComparison {
+    /// The stamp to which the node must durably raise its floor before it continues.
     pub fn floor(&self) -> Stamp {
         self.floor
     }
 
-    /// What has to be pulled.
+    /// The leaves that must be pulled.
     pub fn left(&self) -> &LeafSet {
         &self.left
     }
 
-    /// The own floor is what [`floor`](Self::floor) asks for. If nothing is left, this is made durable, then announced.
+    /// Called after the node has raised its [`floor`](Self::floor). Returns the proof to persist and announce if no
+    /// leaves remain to be pulled.
     pub fn on_raised(&self) -> Option<Synced> {
-        self.left.is_empty().then(|| Synced::of(self.said))
+        self.left.is_empty().then(|| Synced::of(self.announcement))
     }
 }
 
-/// The digest of a row that holds this: equal where a sync would find that two replicas agree.
-pub fn name_of<V>(held: &Accepted<V>) -> [u8; 32] {
-    let Accepted { ballot, op, .. } = held;
-    let mut name = [0; 32];
-    name[..8].copy_from_slice(&ballot.time.to_le_bytes());
-    name[8..16].copy_from_slice(&ballot.by.0.to_le_bytes());
-    name[16..].copy_from_slice(&op.0);
-    name
+/// The digest of a row with this value, which consists of the ballot and the operation ID. Two digests are equal
+/// exactly if a sync would treat the values as equal.
+pub fn row_digest<V>(accepted: &Accepted<V>) -> [u8; 32] {
+    let Accepted { ballot, op, .. } = accepted;
+    let mut digest = [0; 32];
+    digest[..8].copy_from_slice(&ballot.time.to_le_bytes());
+    digest[8..16].copy_from_slice(&ballot.by.0.to_le_bytes());
+    digest[16..].copy_from_slice(&op.0);
+    digest
 }
 
-/// Does a row make its leaf unlike that of any other node? A sync has to settle it.
+/// Whether a sync must settle the row because it has a promise above its value. Such a row makes its leaf differ from
+/// that of every other node.
 pub fn is_set_apart<V: Value, R: Rules>(cell: &Cell<V>) -> bool {
     cell.is_outbid() && !R::lacks(Flaw::ComparedWithoutPromises)
 }

@@ -1,16 +1,16 @@
-//! What a running transition forbids, and what is left as it was.
+//! Barred nodes and pinned partitions.
 
 use super::*;
 
-fn nodes(ids: &[u64]) -> Vec<Offer> {
+fn nodes(ids: &[u64]) -> Vec<NodeSpec> {
     ids.iter().map(|id| storage(*id, &format!("{id}"), TIB)).collect()
 }
 
-/// Four partitions.
-fn small(ids: &[u64]) -> Demand {
-    Demand {
+/// Requires four partitions on these nodes.
+fn small(ids: &[u64]) -> Requirements {
+    Requirements {
         partitions: 4,
-        ..demand(nodes(ids))
+        ..requirements(nodes(ids))
     }
 }
 
@@ -19,7 +19,7 @@ fn ids(ids: &[u64]) -> Vec<NodeId> {
 }
 
 #[test]
-fn barred_is_who_was_dropped_and_not_taken_back() {
+fn nodes_that_left_in_an_active_layout_are_barred() {
     assert_eq!(barred(&[]), BTreeSet::new());
     assert_eq!(barred(&[ids(&[1, 2, 3])]), BTreeSet::new());
     let chain = [ids(&[1, 2, 3]), ids(&[1, 2, 4]), ids(&[1, 4, 5])];
@@ -27,31 +27,31 @@ fn barred_is_who_was_dropped_and_not_taken_back() {
 }
 
 #[test]
-fn a_barred_node_is_passed_over() {
+fn barred_node_does_not_get_the_partition() {
     let barred = BTreeMap::from([(Partition(1), BTreeSet::from([NodeId(4)]))]);
-    let past = Past {
+    let history = History {
         previous: vec![ids(&[1, 2, 3]); 4],
         barred,
-        ..Past::default()
+        ..History::default()
     };
-    let (placement, _) = solve(&[], &past, &small(&[1, 2, 4, 5]));
+    let (placement, _) = solve(&[], &history, &small(&[1, 2, 4, 5]));
     assert_eq!(placement.replicas[1], ids(&[1, 2, 5]));
     assert_eq!(placement.proof.left, BTreeSet::new());
 }
 
 #[test]
-fn a_partition_without_choice_is_left() {
-    // Layout 2 put node 4 in the place of node 3; before that is over, node 3 is to come back for node 1.
-    let past = Past {
+fn partition_without_a_legal_set_stays_unchanged() {
+    // Layout 2 replaced node 3 with node 4. Before that transition has finished, node 3 should replace node 1.
+    let history = History {
         previous: vec![ids(&[1, 2, 4]); 4],
         barred: (0..2)
             .map(|number| (Partition(number), barred(&[ids(&[1, 2, 3]), ids(&[1, 2, 4])])))
             .collect(),
-        ..Past::default()
+        ..History::default()
     };
-    let mut demand = small(&[1, 2, 3, 4]);
-    demand.nodes[0].zone = "4".to_string();
-    let (placement, plan) = solve(&demand.nodes, &past, &demand);
+    let mut requirements = small(&[1, 2, 3, 4]);
+    requirements.nodes[0].zone = "4".to_string();
+    let (placement, plan) = solve(&requirements.nodes, &history, &requirements);
     assert_eq!(placement.proof.left, BTreeSet::from([Partition(0), Partition(1)]));
     assert_eq!(placement.replicas[0], ids(&[1, 2, 4]));
     assert!(placement.replicas[2].contains(&NodeId(3)));
@@ -59,28 +59,31 @@ fn a_partition_without_choice_is_left() {
 }
 
 #[test]
-fn a_pinned_partition_keeps_even_what_no_other_could_have() {
-    let past = Past {
+fn pinned_partition_keeps_even_an_illegal_set() {
+    let history = History {
         previous: vec![ids(&[1, 2]), ids(&[1, 2, 3]), ids(&[1, 2, 3]), ids(&[1, 2, 3])],
         pinned: BTreeSet::from([Partition(0)]),
-        ..Past::default()
+        ..History::default()
     };
-    let (placement, _) = solve(&[], &past, &small(&[1, 2, 3, 4]));
+    let (placement, _) = solve(&[], &history, &small(&[1, 2, 3, 4]));
     assert_eq!(placement.replicas[0], ids(&[1, 2]));
     assert!(placement.replicas[1..].iter().all(|nodes| nodes.len() == 3));
 }
 
 #[test]
-fn who_can_neither_go_nor_stay_has_to_wait() {
-    let past = Past {
+fn partition_that_can_neither_move_nor_stay_is_stuck() {
+    let history = History {
         previous: vec![ids(&[1, 2, 4]); 4],
         barred: BTreeMap::from([(Partition(2), BTreeSet::from([NodeId(3)]))]),
-        ..Past::default()
+        ..History::default()
     };
-    assert_eq!(assign(&small(&[1, 2, 3]), &past), Err(AssignError::Stuck(Partition(2))));
-    let first = Past {
+    assert_eq!(
+        assign(&small(&[1, 2, 3]), &history),
+        Err(AssignError::Stuck(Partition(2)))
+    );
+    let first = History {
         pinned: BTreeSet::from([Partition(1)]),
-        ..Past::default()
+        ..History::default()
     };
     assert_eq!(
         assign(&small(&[1, 2, 3]), &first),
@@ -89,13 +92,13 @@ fn who_can_neither_go_nor_stay_has_to_wait() {
 }
 
 #[test]
-fn the_number_of_partitions_is_for_ever() {
-    let past = Past {
+fn number_of_partitions_cannot_change() {
+    let history = History {
         previous: vec![ids(&[1, 2, 3]); 8],
-        ..Past::default()
+        ..History::default()
     };
     assert_eq!(
-        assign(&small(&[1, 2, 3]), &past),
+        assign(&small(&[1, 2, 3]), &history),
         Err(AssignError::PartitionsChanged { before: 8, now: 4 })
     );
 }

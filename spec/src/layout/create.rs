@@ -7,25 +7,25 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::assign::{self, AssignError, Demand, Offer, Past, Placement, Violation, ZoneRedundancy, assign};
+use super::assign::{self, AssignError, History, NodeSpec, Placement, Requirements, Violation, ZoneRedundancy, assign};
 use super::table::{Layout, LayoutVersion, Member, Partition};
 use super::view::{Knowledge, View};
 use crate::quorum::NodeId;
 
-/// What a layout is to provide. The number of partitions is not among it, for it never changes.
+/// The requirements for a layout. They omit the number of partitions, because it never changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Wanted {
+pub struct LayoutRequirements {
     /// The nodes, in any order.
     pub members: Vec<Member>,
-    /// Replicas per partition.
+    /// The number of replicas per partition.
     pub replication_factor: u8,
-    /// Zones per partition.
+    /// The minimum number of zones per partition.
     pub redundancy: ZoneRedundancy,
 }
 
-/// Layout 1 over `members`, in as many zones as there are.
+/// Creates layout 1 on `members`, with each partition in as many zones as possible.
 pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) -> Result<Layout, AssignError> {
-    let wanted = Wanted {
+    let wanted = LayoutRequirements {
         members,
         replication_factor,
         redundancy: ZoneRedundancy::Maximum,
@@ -33,19 +33,19 @@ pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) ->
     first(wanted, partitions)
 }
 
-/// Layout 1.
-pub fn first(wanted: Wanted, partitions: u32) -> Result<Layout, AssignError> {
+/// Creates layout 1.
+pub fn first(wanted: LayoutRequirements, partitions: u32) -> Result<Layout, AssignError> {
     let draft = wanted.draft(BTreeMap::new());
-    let demand = draft.demand_of(partitions);
-    let placement = assign(&demand, &Past::default())?;
+    let demand = draft.requirements_for(partitions);
+    let placement = assign(&demand, &History::default())?;
     Ok(draft.placed(placement))
 }
 
-/// The layout that may follow the newest one, with as few moves as possible. `barred` are the nodes that may not get a
-/// partition yet, as [`barred`] finds them.
+/// Creates a candidate for the successor of `newest`, with as few moves as possible. `barred` is the result of
+/// [`barred()`].
 pub fn successor(
     newest: &Layout,
-    wanted: Wanted,
+    wanted: LayoutRequirements,
     barred: BTreeMap<Partition, BTreeSet<NodeId>>,
 ) -> Result<Layout, AssignError> {
     let draft = Layout {
@@ -53,19 +53,20 @@ pub fn successor(
         previous: newest.hash(),
         ..wanted.draft(barred)
     };
-    let demand = draft.demand_of(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX));
+    let demand = draft.requirements_for(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX));
     let placement = assign(&demand, &draft.past(Some(newest)))?;
     Ok(draft.placed(placement))
 }
 
-/// The nodes that may not get a partition in the layout after the newest one: they left it, or the partition of blocks
-/// that shares its replicas, while a layout that relies on them is active. `lo` is the oldest layout of a partition that
-/// is not certified to be retired.
+/// Returns, for each row partition, the nodes to which the next layout must not assign it.
+///
+/// These nodes have left the partition or its block partition, and a layout that relies on them is still active. `lo`
+/// returns the oldest layout of a partition that no certificate has retired.
 pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) -> BTreeMap<Partition, BTreeSet<NodeId>> {
     let Some(newest) = knowledge.newest() else {
         return BTreeMap::new();
     };
-    let held_back = |partition: Partition| {
+    let barred_nodes = |partition: Partition| {
         let view = View {
             lo: lo(partition),
             hi: newest.version,
@@ -73,23 +74,23 @@ pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) ->
         assign::barred(&knowledge.replicas(partition, view))
     };
     let lines = newest.row_partitions().zip(newest.block_partitions());
-    let barred = lines.map(|(rows, blocks)| (rows, &held_back(rows) | &held_back(blocks)));
+    let barred = lines.map(|(rows, blocks)| (rows, &barred_nodes(rows) | &barred_nodes(blocks)));
     barred.filter(|(_, nodes)| !nodes.is_empty()).collect()
 }
 
-impl Wanted {
-    /// The same while these nodes are away: what they would store goes to others. Nodes that were away and are not any more get
-    /// partitions again.
-    pub fn without(mut self, is_away: impl Fn(NodeId) -> bool) -> Self {
+impl LayoutRequirements {
+    /// Marks the storage nodes that are offline as absent, so that their replicas move to other nodes. Absent nodes
+    /// that are online again become storage nodes.
+    pub fn without(mut self, is_offline: impl Fn(NodeId) -> bool) -> Self {
         for member in &mut self.members {
-            member.role = member.role.when(is_away(member.id));
+            member.role = member.role.when(is_offline(member.id));
         }
         self
     }
 
-    /// Layout 1 without an assignment.
+    /// Returns layout 1 without an assignment.
     fn draft(self, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
-        let Wanted {
+        let LayoutRequirements {
             mut members,
             replication_factor,
             redundancy,
@@ -110,23 +111,23 @@ impl Wanted {
 }
 
 impl Layout {
-    /// What it is to provide.
-    pub fn wanted(&self) -> Wanted {
-        Wanted {
+    /// The requirements for which the layout was created.
+    pub fn wanted(&self) -> LayoutRequirements {
+        LayoutRequirements {
             members: self.members.clone(),
             replication_factor: self.replication_factor,
             redundancy: self.redundancy,
         }
     }
 
-    /// What was asked of its placement.
-    pub fn demand(&self) -> Demand {
-        self.demand_of(u32::try_from(self.assignment.len()).unwrap_or(u32::MAX))
+    /// The requirements of the layout's placement.
+    pub fn demand(&self) -> Requirements {
+        self.requirements_for(u32::try_from(self.assignment.len()).unwrap_or(u32::MAX))
     }
 
-    /// What its placement was made from: the layout before, unless it is the first.
-    pub fn past(&self, before: Option<&Layout>) -> Past {
-        Past {
+    /// The history from which the layout's placement was computed. `before` is the preceding layout, if there is one.
+    pub fn past(&self, before: Option<&Layout>) -> History {
+        History {
             previous: before.map_or_else(Vec::new, |before| {
                 before.row_partitions().map(|p| before.replicas(p)).collect()
             }),
@@ -135,7 +136,7 @@ impl Layout {
         }
     }
 
-    /// Where everything is, and why that is the best.
+    /// The layout's placement, with its certificate.
     pub fn placement(&self) -> Placement {
         Placement {
             replicas: self
@@ -146,19 +147,20 @@ impl Layout {
         }
     }
 
-    /// Is this the best layout for what it is to provide, after the layout `before`? Nothing is solved for that.
+    /// Verifies from the certificate, without a search, that the layout is valid and optimal as the successor of
+    /// `before`.
     pub fn check(&self, before: Option<&Layout>) -> Result<(), Violation> {
         assign::check(&self.demand(), &self.past(before), &self.placement()).map(|_| ())
     }
 
-    /// Bytes that fit in the whole cluster, each counted once.
+    /// The usable capacity of the cluster, in bytes before replication.
     pub fn usable_bytes(&self) -> u64 {
         self.proof.partition_bytes.saturating_mul(self.assignment.len() as u64)
     }
 
-    fn demand_of(&self, partitions: u32) -> Demand {
-        Demand {
-            nodes: self.members.iter().map(Offer::from).collect(),
+    fn requirements_for(&self, partitions: u32) -> Requirements {
+        Requirements {
+            nodes: self.members.iter().map(NodeSpec::from).collect(),
             partitions,
             replication_factor: self.replication_factor,
             redundancy: self.redundancy,
@@ -168,7 +170,7 @@ impl Layout {
     fn placed(self, placement: Placement) -> Layout {
         let assignment = placement.as_places(&self.members);
         Layout {
-            assignment: assignment.expect("what was assigned are members"),
+            assignment: assignment.expect("the placement uses only members"),
             proof: placement.proof,
             ..self
         }
@@ -200,8 +202,8 @@ mod tests {
         (1..).zip(zones).map(|(id, zone)| member(id, zone, storage)).collect()
     }
 
-    fn wanted(members: Vec<Member>) -> Wanted {
-        Wanted {
+    fn wanted(members: Vec<Member>) -> LayoutRequirements {
+        LayoutRequirements {
             members,
             replication_factor: 3,
             redundancy: ZoneRedundancy::Maximum,
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_out_stores_nothing_and_elects_nobody_until_it_is_back() {
+    fn absent_node_neither_stores_nor_votes_until_it_returns() {
         let storage = Role::Storage { capacity_bytes: TIB };
         let members = (1..=4).map(|id| member(id, "a", storage)).collect();
         let all = initial(members, 3, 16).unwrap();
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_layout_spans_zones_fills_nodes_and_proves_it() {
+    fn first_layout_fills_all_nodes_evenly_and_verifies() {
         let layout = initial(cluster(), 3, 256).unwrap();
         assert_eq!(layout.check(None), Ok(()));
         assert_eq!(layout.usable_bytes(), 2 * TIB);
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_moves_little_and_is_checked_against_the_layout_before() {
+    fn successor_verifies_only_with_minimal_moves_from_its_predecessor() {
         let one = initial(cluster(), 3, 64).unwrap();
         let mut more = cluster();
         more.push(member(7, "a", Role::Gateway));
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn who_left_is_barred_until_both_its_partitions_are_retired() {
+    fn former_owner_is_barred_until_rows_and_blocks_are_retired() {
         let without = |id| wanted(cluster().into_iter().filter(|member| member.id != NodeId(id)).collect());
         let one = initial(cluster(), 3, 4).unwrap();
         let two = successor(&one, without(1), BTreeMap::new()).unwrap();
