@@ -1,11 +1,11 @@
-//! Serves a store in memory on `127.0.0.1:PORT` (default 9000), for trying clients by hand.
+//! Serves an in-memory store on `127.0.0.1:PORT` (default 9000), for testing clients manually.
 //!
 //! The access key is `trellis`, the secret `trellis-secret`, the region `us-east-1`.
 
 use std::net::Ipv4Addr;
 
 use tokio::net::TcpListener;
-use trellis_s3api::front::{FrontDoor, FrontDoorConfig};
+use trellis_s3api::front::{S3Server, S3ServerConfig};
 use trellis_s3api::store::memory::MemoryStore;
 
 #[tokio::main]
@@ -16,11 +16,11 @@ async fn main() -> std::io::Result<()> {
         .unwrap_or(9000);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let store = MemoryStore::new().with_key("trellis", "trellis-secret");
-    let door = FrontDoor::new(store, FrontDoorConfig::default());
+    let server = S3Server::new(store, S3ServerConfig::default());
     let stop = async {
-        // Without a handler the signal ends the process anyway.
+        // If the handler cannot be installed, the server stops at once.
         let _ = tokio::signal::ctrl_c().await;
     };
-    door.serve(vec![listener], stop).await;
+    server.serve(vec![listener], stop).await;
     Ok(())
 }

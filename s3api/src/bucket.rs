@@ -1,4 +1,4 @@
-//! Buckets: their names, and who may do what in them.
+//! Bucket names, access keys, and the permissions that keys have in buckets.
 
 use std::fmt;
 
@@ -6,22 +6,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::Timestamp;
 
-/// The public half of a key pair; it names an account.
+/// The ID of an access key, which also identifies an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccessKey(pub String);
 
-/// The secret half of a key pair. It does not show in debug output.
+/// The secret of an access key. It is redacted in debug output.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
-/// What a store knows about a key pair.
+/// The stored properties of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
     /// The secret that signs requests.
     pub secret: Secret,
     /// Whether the key may create buckets.
     pub bucket_creation: BucketCreation,
-    /// How much it may ask for in a second.
+    /// The key's rate limits.
     pub rate: Rate,
 }
 
@@ -37,9 +37,9 @@ pub struct Delegation {
 /// Whether a key may create buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum BucketCreation {
-    /// It may.
+    /// The key may create buckets.
     Allowed,
-    /// It may use the buckets that it was granted, no more.
+    /// The key may only use the buckets for which it has a grant.
     Denied,
 }
 
@@ -52,42 +52,42 @@ pub struct BucketName(String);
 #[error("the bucket name is not valid")]
 pub struct InvalidBucketName;
 
-/// The identity of a bucket; a bucket deleted and created again has another one. Its meaning is the store's.
+/// The unique ID of a bucket, which only the store interprets. A bucket that is deleted and recreated gets a new ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BucketId(pub [u8; 16]);
 
-/// A bucket as a store knows it.
+/// The stored properties of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketInfo {
-    /// Its identity.
+    /// The bucket's unique ID.
     pub id: BucketId,
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// When it was created.
+    /// The creation time.
     pub created: Timestamp,
-    /// The key that created it.
+    /// The key that created the bucket.
     pub owner: AccessKey,
-    /// What other keys may do.
+    /// The permissions of keys other than the owner.
     pub grants: Vec<Grant>,
 }
 
-/// In place of a key in a [`Grant`]: everybody, with a signature or without. Who may only do what everybody may reads objects
-/// whose names it knows, and lists nothing.
+/// The wildcard key of a [`Grant`], which stands for all callers, including anonymous ones. Such a grant lets them read
+/// objects whose keys they know, but not list the bucket.
 pub const EVERYONE: &str = "*";
 
-/// What one key other than the owner may do in a bucket.
+/// The permissions in a bucket of one key other than the owner.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// The key.
+    /// The grantee.
     pub key: AccessKey,
-    /// What it may do.
+    /// The granted permissions.
     pub access: Access,
 }
 
-/// What somebody may do in a bucket.
+/// A set of permissions in a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Access {
-    /// Nothing.
+    /// No permissions.
     None,
     /// List and read.
     Read,
@@ -99,7 +99,7 @@ pub enum Access {
     Full,
 }
 
-/// What a request does in a bucket.
+/// The kind of permission that a request requires in a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
     /// Lists or reads.
@@ -110,7 +110,7 @@ pub enum Action {
     Administer,
 }
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Caller {
     /// The request is not signed.
@@ -119,8 +119,9 @@ pub enum Caller {
     Key(AccessKey),
 }
 
-/// What `caller` may do in `bucket`: the owner everything, other keys what they were granted, anonymous callers nothing. Objects
-/// of public buckets may be read besides ([`BucketInfo::is_public`]).
+/// The permissions of `caller` in `bucket`. The owner has full access, other keys have the union of their grants, and
+/// anonymous callers have none. This excludes the permission to read objects in a public bucket
+/// ([`BucketInfo::is_public`]).
 pub fn access(caller: &Caller, bucket: &BucketInfo) -> Access {
     match caller {
         Caller::Anonymous => Access::None,
@@ -133,15 +134,15 @@ pub fn access(caller: &Caller, bucket: &BucketInfo) -> Access {
 }
 
 impl BucketInfo {
-    /// Whether everybody may read its objects.
+    /// Whether a grant lets all callers, including anonymous ones, read the bucket's objects.
     pub fn is_public(&self) -> bool {
-        let opens = |grant: &Grant| grant.key.as_str() == EVERYONE && grant.access.allows(Action::Read);
-        self.grants.iter().any(opens)
+        let allows_public_read = |grant: &Grant| grant.key.as_str() == EVERYONE && grant.access.allows(Action::Read);
+        self.grants.iter().any(allows_public_read)
     }
 }
 
 impl Access {
-    /// Whether this is enough for `action`.
+    /// Whether these permissions include `action`.
     pub fn allows(self, action: Action) -> bool {
         match self {
             Access::None => false,
@@ -152,7 +153,7 @@ impl Access {
         }
     }
 
-    /// The least access that allows everything that one of the two does.
+    /// The union of both sets of permissions.
     #[must_use]
     pub fn join(self, other: Access) -> Access {
         match (self, other) {
@@ -221,25 +222,25 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The most that an access key may ask of one server in a second; 0 is no limit.
+/// The rate limits of an access key on one server. A limit of 0 means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rate {
-    /// Requests. Nothing: as many as the server lets all keys.
+    /// Requests per second; `None` selects the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
-    /// Bytes of bodies, in both directions. Nothing: as many as the server lets all keys.
+    /// Bytes of request and response bodies per second; `None` selects the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 
 impl Rate {
-    /// Is nothing said, so that the server's own limits count?
+    /// Whether neither limit is set, so that the server's defaults apply.
     pub fn is_unset(&self) -> bool {
         *self == Rate::default()
     }
 
-    /// The limits that count where `default` stands for those that are not set.
+    /// The effective limits: `default` supplies those that are not set, and a limit of 0 becomes `None`.
     pub(crate) fn or(self, default: Rate) -> Rate {
         let limit = |own: Option<u64>, default: Option<u64>| own.or(default).filter(|limit| *limit > 0);
         Rate {
@@ -254,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_grants_allow_what_either_does_whatever_their_order() {
+    fn join_is_the_union_of_permissions_in_any_order() {
         const ALL: [Access; 5] = [
             Access::None,
             Access::Read,
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_the_rules() {
+    fn bucket_names_are_validated_by_the_rules_of_s3() {
         for good in ["abc", "my-bucket.v2", "0a0", &"a".repeat(63)] {
             assert!(BucketName::parse(good).is_ok(), "{good}");
         }
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_add_up_and_the_owner_has_everything() {
+    fn grants_are_combined_and_the_owner_has_full_access() {
         let key = |name: &str| AccessKey(name.to_owned());
         let grant = |name, access| Grant { key: key(name), access };
         let bucket = BucketInfo {

@@ -1,21 +1,21 @@
-//! What can go wrong in a store, grouped by whose turn it is next.
+//! The errors of a store, grouped by who can resolve them.
 
 use crate::checksum::Algorithm;
 use crate::object::Timestamp;
 use crate::object::version::VersionId;
 
-/// The refusal or failure of a store operation.
+/// The reason why a store operation was rejected or failed.
 ///
-/// Unless a variant says otherwise nothing was changed. [`StoreError::OutcomeUnknown`] and
-/// [`StoreError::ConditionalConflict`] are the exceptions: the write may or may not have happened, now or later. A store
-/// never reports such a case as [`StoreError::PreconditionFailed`], and never as success.
+/// An error means that nothing was changed, except for [`StoreError::OutcomeUnknown`] and
+/// [`StoreError::ConditionalConflict`]. After those, the write may have taken effect, or may do so later. A store never
+/// reports such a case as [`StoreError::PreconditionFailed`] or as success.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    // The caller asks for something that is not there.
+    // The addressed resource does not exist.
     /// There is no bucket of that name.
     #[error("the bucket does not exist")]
     NoSuchBucket,
-    /// There is no object under that key; also the answer to `If-Match` on a missing object.
+    /// No object has this key. Also returned for `If-Match` on a missing object.
     #[error("the key does not exist")]
     NoSuchKey,
     /// The upload was never started, was aborted, or was completed and its object has been replaced since.
@@ -36,23 +36,23 @@ pub enum StoreError {
         modified: Timestamp,
     },
 
-    // The caller asks for something that cannot be.
+    // The request is invalid, or conflicts with the stored state.
     /// The caller has created this bucket already.
     #[error("you already own this bucket")]
     BucketAlreadyOwnedByYou,
-    /// Somebody else has a bucket of this name.
+    /// Another account owns a bucket with this name.
     #[error("the bucket name is already in use")]
     BucketAlreadyExists,
     /// The bucket still holds objects (or uploads that have not been aborted).
     #[error("the bucket is not empty")]
     BucketNotEmpty,
-    /// Part `number` is missing, or its ETag or checksum is not the one the request names.
+    /// Part `number` is missing, or its ETag or checksum differs from the one in the request.
     #[error("part {number} was not found, or its ETag or checksum did not match")]
     InvalidPart {
         /// The offending part.
         number: u16,
     },
-    /// The parts are not named in ascending order.
+    /// The parts are not listed in ascending order.
     #[error("the list of parts was not in ascending order")]
     InvalidPartOrder,
     /// Part `number` is not the last one and below the smallest allowed size.
@@ -69,10 +69,10 @@ pub enum StoreError {
     /// The object has [`crate::store::annotations::ANNOTATIONS_MAX`] annotations already.
     #[error("the object already has the maximum number of annotations")]
     TooManyAnnotations,
-    /// The request contradicts what was agreed on earlier, for example another checksum algorithm than the upload's.
+    /// The request contradicts an earlier one, for example by using a different checksum algorithm than its upload.
     #[error("{0}")]
     InvalidRequest(String),
-    /// The checksum of the whole object is not the one the request names.
+    /// The checksum of the complete object differs from the one in the request.
     #[error("the checksum of the object did not match")]
     BadDigest,
     /// A retention or a legal hold forbids the delete or the change.
@@ -85,7 +85,7 @@ pub enum StoreError {
     #[error("the version ID is not valid")]
     InvalidVersionId,
 
-    // The caller lost a race, or may try again.
+    // The request lost a race, or can be retried.
     /// The condition of the write did not hold at the moment the write was decided. Nothing was written.
     #[error("the precondition did not hold")]
     PreconditionFailed,
@@ -95,7 +95,7 @@ pub enum StoreError {
     /// The store could not learn whether the write took effect before its deadline.
     #[error("the outcome of the write is unknown")]
     OutcomeUnknown,
-    /// Too much work at once; nothing was begun.
+    /// The store is overloaded, and did not start the operation.
     #[error("the store is busy")]
     SlowDown,
     /// Too few nodes or disks can be reached. Nothing was acknowledged.
@@ -103,74 +103,77 @@ pub enum StoreError {
     Unavailable(String),
 
     // The operator has to act.
-    /// The reserve of free space is reached. Reads and deletes go on.
+    /// Only the reserved disk space is left. Reads and deletes still work.
     #[error("no space is left for new data")]
     StorageFull,
 
     // The operator or the owner has to act.
-    /// The bucket would hold more than it may. Reads, deletes, and writes that make it no fuller go on.
+    /// The write would exceed the bucket's quota. Reads, deletes and writes that do not increase its usage still work.
     #[error("bucket quota exceeded: {0}")]
-    QuotaExceeded(#[from] Exceeded),
+    QuotaExceeded(#[from] ExceededQuota),
 
-    // The body was not what was announced.
+    // The body does not match its headers.
     /// The incoming body ended early or did not match its digests; nothing was stored.
     #[error(transparent)]
     Body(#[from] BodyError),
 
-    // We have a bug.
+    // A bug.
     /// An invariant of the store is broken. The text goes to the log, not to the client.
     #[error("internal error: {0}")]
     Internal(String),
 }
 
-/// Why a body did not end cleanly. In every case the store keeps nothing of it.
+/// The reason why a request body was not received intact. The store never keeps any part of such a body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// It ended before its announced length.
+    /// The body ended before its declared length.
     #[error("the body is shorter than its declared length")]
     Incomplete,
-    /// It is longer than announced.
+    /// The body is longer than its declared length.
     #[error("the body is longer than its declared length")]
     TooLong,
-    /// It is larger than one request may be.
+    /// The body exceeds the size limit of a request.
     #[error("the body exceeds the size limit")]
     TooLarge,
-    /// Its MD5 is not the announced one.
+    /// The body does not match its `Content-MD5`.
     #[error("the Content-MD5 you specified did not match what we received")]
     Md5Mismatch,
-    /// Its checksum is not the announced one.
+    /// The body does not match its declared checksum.
     #[error("the {name} you specified did not match the calculated checksum", name = .0.name())]
     ChecksumMismatch(Algorithm),
-    /// Its SHA-256 is not the signed one.
+    /// The body does not match the signed SHA-256.
     #[error("the provided 'x-amz-content-sha256' header does not match what was computed")]
     PayloadHashMismatch,
-    /// Its SHA-256, given here in hexadecimal, is not the one that its key in a content-addressed bucket ends in.
+    /// In a content-addressed bucket, the key does not end in the body's SHA-256, which is given in hexadecimal.
     #[error("the key must end in the SHA-256 of the content, which is {0}")]
     AddressMismatch(String),
-    /// A chunk does not bear the right signature.
+    /// A chunk has an incorrect signature.
     #[error("the signature of a chunk does not match")]
     ChunkSignatureMismatch,
     /// The chunk framing or the trailers cannot be read.
     #[error("the chunked body is malformed: {0}")]
     Malformed(String),
-    /// The client went silent for too long.
+    /// The client sent nothing for longer than the idle timeout.
     #[error("timed out waiting for the request body")]
     TimedOut,
-    /// The object that is copied cannot be read to its end.
+    /// The source of a copy could not be read completely.
     #[error("cannot read the copy source: {0}")]
     Source(String),
-    /// The connection broke.
+    /// The connection was lost.
     #[error("the connection was lost: {0}")]
     Disconnected(String),
 }
 
-/// Why a write is refused.
+/// The bucket quota that a write would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Exceeded {
-    /// There would be more objects than this.
+pub enum ExceededQuota {
+    /// The maximum number of objects.
     #[error("the limit is {0} objects")]
     Objects(u64),
-    /// They would have more bytes than this.
+    /// The maximum total size, in bytes.
     #[error("the limit is {0} bytes")]
     Bytes(u64),
 }
+
+#[doc(hidden)]
+pub use ExceededQuota as Exceeded;

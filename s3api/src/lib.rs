@@ -1,17 +1,17 @@
-//! The S3 front door: parses and authenticates requests, calls an [`ObjectStore`], shapes the answers.
+//! An S3 server that parses and authenticates requests, executes them on an [`ObjectStore`], and builds the responses.
 //!
-//! It also serves the K2V API ([`front::FrontDoor::serve_k2v`]) from a [`store::items::ItemStore`].
+//! It also serves the K2V API ([`front::S3Server::serve_k2v`]) from a [`store::items::ItemStore`].
 //!
-//! The crate has two halves that meet in one trait.
+//! The [`ObjectStore`] trait divides the crate into two parts.
 //!
-//! * The *store side* is plain Rust: [`store::ObjectStore`] says what a store does and what it must guarantee;
-//!   [`bucket`], [`object`], [`checksum`], [`store::multipart`] and [`body`] hold the rules that every store
-//!   shares, as pure functions. The rules are S3's, the types are ours.
-//! * The *wire side* turns HTTP into calls of that trait. It knows nothing about clusters, and nothing outside it knows
-//!   about the library that parses the wire format.
+//! * The *store side* has no HTTP. [`store::ObjectStore`] specifies the operations and guarantees of a store.
+//! [`bucket`], [`object`], [`checksum`], [`store::multipart`] and [`body`] implement the rules of S3 that all stores
+//! share, as pure functions.
+//! * The *wire side* translates HTTP requests into calls of that trait. It does not depend on clustering, and no other
+//! code depends on the library that parses the wire format.
 //!
-//! A module imports only those before it: `checksum`, `error`, `object`, `bucket`, `encryption`, `body`, `http`, `tags`,
-//! `query`, `access`, `routing`, `auth`, `settings`, `store`, `s3`, `front`.
+//! A module imports only those listed before it: `checksum`, `error`, `object`, `bucket`, `encryption`, `body`, `http`,
+//! `tags`, `query`, `access`, `routing`, `auth`, `settings`, `store`, `s3`, `front`.
 
 #![deny(missing_docs)]
 

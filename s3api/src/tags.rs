@@ -1,4 +1,4 @@
-//! Tags: names with values that owners give to objects and buckets. Policies and lifecycle rules ask for them.
+//! Tags: key-value pairs on objects and buckets, which policies and lifecycle rules can match.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,27 @@ use crate::http::xml::schema::{group, text};
 use crate::http::xml::{Element, Schema};
 use crate::object::Metadata;
 
-/// The header that brings the tags of an object, and the name under which [`Metadata::beside`] keeps them.
+/// The header that sets the tags of an object, and the entry of [`Metadata::beside`] that stores them.
 pub const HEADER: &str = "x-amz-tagging";
-/// The most tags of an object.
+/// The maximum number of tags on an object.
 pub const OBJECT_TAGS_MAX: usize = 10;
-/// The most tags of a bucket.
+/// The maximum number of tags on a bucket.
 pub const BUCKET_TAGS_MAX: usize = 50;
 
 /// A tag in an XML document.
 pub(crate) const TAG: Schema = group("Tag", &[text("Key").required(), text("Value").required()]);
 
-/// S3 counts in UTF-16, where some characters count twice.
+/// S3 measures lengths in UTF-16 code units, so some characters count twice.
 const KEY_MAX_UNITS: usize = 128;
 const VALUE_MAX_UNITS: usize = 256;
 const RESERVED: &str = "aws:";
 
-/// A name and its value, which can be empty.
+/// A key and its value, which can be empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag {
-    /// Its name.
+    /// The tag's key.
     pub key: String,
-    /// Its value.
+    /// The tag's value.
     pub value: String,
 }
 
@@ -35,22 +35,22 @@ pub struct Tag {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tags(Vec<Tag>);
 
-/// Why S3 does not take tags.
+/// The reason why a set of tags is invalid in S3.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTags {
-    /// There are more than allowed.
+    /// The number of tags exceeds this limit.
     #[error("there are more than {0} tags")]
     TooMany(usize),
-    /// The name is empty or too long, or has a character that tags cannot have.
+    /// The key is empty or too long, or contains an invalid character.
     #[error("the key {0:?} of a tag is not valid")]
     Key(String),
-    /// The name begins with `aws:`.
+    /// The key starts with `aws:`.
     #[error("the key {0:?} of a tag is reserved")]
     Reserved(String),
-    /// Two tags have the same name.
+    /// Two tags have the same key.
     #[error("two tags have the key {0:?}")]
     Twice(String),
-    /// The value is too long, or has a character that tags cannot have.
+    /// The value is too long, or contains an invalid character.
     #[error("the value {0:?} of a tag is not valid")]
     Value(String),
 }
@@ -62,7 +62,7 @@ impl Tags {
         text.and_then(|text| Tags::decode(text)).unwrap_or_default()
     }
 
-    /// Tags as `x-amz-tagging` has them: like the query of an address. Nothing if they are not UTF-8.
+    /// Parses the format of `x-amz-tagging`, which is that of a URL query. Returns `None` if the tags are not UTF-8.
     pub fn decode(text: &str) -> Option<Tags> {
         let query = Query::parse(text).ok()?;
         let tag = |(key, value): (&str, &str)| Tag {
@@ -81,16 +81,16 @@ impl Tags {
         parent.children("Tag").map(tag).collect()
     }
 
-    /// The text from which [`Tags::decode`] makes the same tags.
+    /// Formats the tags for `x-amz-tagging`; the inverse of [`Tags::decode`].
     pub fn encode(&self) -> String {
-        let coded = |text: &str| encode(text.as_bytes(), b"");
+        let encoded = |text: &str| encode(text.as_bytes(), b"");
         let pairs = self
             .iter()
-            .map(|tag| format!("{}={}", coded(&tag.key), coded(&tag.value)));
+            .map(|tag| format!("{}={}", encoded(&tag.key), encoded(&tag.value)));
         pairs.collect::<Vec<_>>().join("&")
     }
 
-    /// The same tags, if S3 takes them for something that can have `limit` tags.
+    /// Validates the tags by the rules of S3, for a resource that can have up to `limit` tags.
     pub fn checked(self, limit: usize) -> Result<Tags, InvalidTags> {
         if self.0.len() > limit {
             return Err(InvalidTags::TooMany(limit));
@@ -100,10 +100,10 @@ impl Tags {
             if key.starts_with(RESERVED) {
                 return Err(InvalidTags::Reserved(key.clone()));
             }
-            if key.is_empty() || !is_text(key, KEY_MAX_UNITS) {
+            if key.is_empty() || !is_valid_text(key, KEY_MAX_UNITS) {
                 return Err(InvalidTags::Key(key.clone()));
             }
-            if !is_text(value, VALUE_MAX_UNITS) {
+            if !is_valid_text(value, VALUE_MAX_UNITS) {
                 return Err(InvalidTags::Value(value.clone()));
             }
             if !keys.insert(key) {
@@ -119,12 +119,12 @@ impl Tags {
         found.map(|tag| tag.value.as_str())
     }
 
-    /// All of them.
+    /// Iterates over the tags in their original order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Tag> {
         self.0.iter()
     }
 
-    /// Whether there are none.
+    /// Whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -136,8 +136,8 @@ impl FromIterator<Tag> for Tags {
     }
 }
 
-/// Letters, digits and white space of all languages, and a few signs.
-fn is_text(text: &str, max_units: usize) -> bool {
+/// Whether `text` fits the length limit and has only Unicode letters, digits, spaces and the symbols that S3 allows.
+fn is_valid_text(text: &str, max_units: usize) -> bool {
     let is_blank = |character: char| character.is_whitespace() && !character.is_control();
     let allowed =
         |character: char| character.is_alphanumeric() || is_blank(character) || "_.:/=+-@".contains(character);
@@ -185,8 +185,8 @@ mod tests {
         // Outside of the basic plane a character counts twice.
         let wide = "\u{20000}".repeat(65);
         assert_eq!(check(&[(&wide, "")]), Some(InvalidTags::Key(wide.clone())));
-        for odd in ["", "a&b", "a\nb", "a?", "\u{0}"] {
-            assert_eq!(check(&[(odd, "")]), Some(InvalidTags::Key(odd.to_owned())));
+        for invalid in ["", "a&b", "a\nb", "a?", "\u{0}"] {
+            assert_eq!(check(&[(invalid, "")]), Some(InvalidTags::Key(invalid.to_owned())));
         }
         assert_eq!(check(&[("a", "<")]), Some(InvalidTags::Value("<".to_owned())));
         assert_eq!(check(&[("aws:a", "")]), Some(InvalidTags::Reserved("aws:a".to_owned())));

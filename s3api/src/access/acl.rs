@@ -1,29 +1,29 @@
-//! Access control lists of buckets and objects: who has which permission.
+//! Access control lists (ACLs) of buckets and objects.
 //!
-//! They are kept as short texts: the name of a canned list, or `grants:` and the single grants. `owner:KEY;` stands before that
-//! where an object does not belong to the owner of its bucket.
+//! An ACL is stored as text: the name of a canned ACL, or `grants:` followed by the individual grants. The prefix
+//! `owner:KEY;` is added if an object does not belong to the bucket owner.
 
 use crate::bucket::{AccessKey, Caller};
 use crate::http::uri;
 
-/// The header that sets a canned list, and the name under which the list of an object is kept beside it.
+/// The header that sets a canned ACL, and the name of the metadata entry that stores an object's ACL.
 pub(crate) const ACL: &str = "x-amz-acl";
 
 const GRANTS: &str = "grants:";
-/// What stands before a list whose object has an owner of its own.
+/// The prefix of the ACL of an object that does not belong to the bucket owner.
 const OWNER: &str = "owner:";
 
-/// A list, in the order in which it is shown.
+/// An ACL, with its grants in the order of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acl {
     pub(crate) grants: Vec<AclGrant>,
-    /// Whose the object is, if not the owner's of its bucket.
+    /// The object's owner, if that is not the bucket owner.
     pub(crate) owner: Option<AccessKey>,
-    /// The name under which it was set, if it was.
+    /// The name, if this is a canned ACL.
     canned: Option<&'static str>,
 }
 
-/// A permission, and who has it.
+/// A permission and its grantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AclGrant {
     pub(crate) grantee: Grantee,
@@ -34,11 +34,11 @@ pub(crate) struct AclGrant {
 pub(crate) enum Grantee {
     /// The owner of the bucket or object.
     Owner,
-    /// Everybody, with a signature or without.
-    Everybody,
-    /// Everybody with a signature.
-    Signed,
-    /// What writes logs on AWS. Nothing does here.
+    /// All callers, including anonymous ones.
+    AllUsers,
+    /// All callers that sign their requests.
+    AuthenticatedUsers,
+    /// The log delivery group of AWS, which no caller belongs to here.
     LogDelivery,
     Key(AccessKey),
 }
@@ -52,22 +52,22 @@ pub(crate) enum Permission {
     FullControl,
 }
 
-/// The canned lists, with what they grant to others than the owner.
+/// The canned ACLs, with their grants to grantees other than the owner.
 const CANNED: [(&str, &[(Grantee, Permission)]); 8] = [
     ("private", &[]),
     ("bucket-owner-read", &[]),
     ("bucket-owner-full-control", &[]),
     // For machine images, which AWS itself reads.
     ("aws-exec-read", &[]),
-    ("public-read", &[(Grantee::Everybody, Permission::Read)]),
+    ("public-read", &[(Grantee::AllUsers, Permission::Read)]),
     (
         "public-read-write",
         &[
-            (Grantee::Everybody, Permission::Read),
-            (Grantee::Everybody, Permission::Write),
+            (Grantee::AllUsers, Permission::Read),
+            (Grantee::AllUsers, Permission::Write),
         ],
     ),
-    ("authenticated-read", &[(Grantee::Signed, Permission::Read)]),
+    ("authenticated-read", &[(Grantee::AuthenticatedUsers, Permission::Read)]),
     (
         "log-delivery-write",
         &[
@@ -78,7 +78,7 @@ const CANNED: [(&str, &[(Grantee, Permission)]); 8] = [
 ];
 
 impl Acl {
-    /// What holds where none was set.
+    /// The default ACL.
     pub(crate) fn private() -> Acl {
         let owner = AclGrant {
             grantee: Grantee::Owner,
@@ -91,7 +91,7 @@ impl Acl {
         }
     }
 
-    /// The canned list of that name. Policies compare names letter by letter, and so must this.
+    /// The canned ACL with this name. The comparison must be case-sensitive, as it is in policy conditions.
     pub(crate) fn canned(name: &str) -> Option<Acl> {
         let (name, others) = CANNED.iter().find(|(known, _)| *known == name)?;
         let others = others.iter().cloned();
@@ -106,7 +106,7 @@ impl Acl {
         })
     }
 
-    /// A list of single grants. Groups come first, as in canned lists; the order means nothing.
+    /// An ACL with these grants. Groups come first, as in canned ACLs; the order has no effect.
     pub(crate) fn of(mut grants: Vec<AclGrant>) -> Acl {
         grants.sort_by_key(|grant| matches!(grant.grantee, Grantee::Owner | Grantee::Key(_)));
         Acl {
@@ -116,7 +116,7 @@ impl Acl {
         }
     }
 
-    /// Reads what [`Acl::to_text`] wrote.
+    /// Parses the output of [`Acl::to_text`].
     pub(crate) fn parse(text: &str) -> Option<Acl> {
         let Some((owner, list)) = text.strip_prefix(OWNER).and_then(|text| text.split_once(';')) else {
             return Acl::parse_list(text);
@@ -141,7 +141,7 @@ impl Acl {
         grants.collect::<Option<_>>().map(Acl::of)
     }
 
-    /// The list as it is kept.
+    /// The stored form of the ACL.
     pub(crate) fn to_text(&self) -> String {
         let list = match self.canned {
             Some(name) => name.to_owned(),
@@ -157,12 +157,12 @@ impl Acl {
         }
     }
 
-    /// The name under which it was set, if it is a canned ACL.
+    /// The name, if this is a canned ACL.
     pub(crate) fn canned_name(&self) -> Option<&'static str> {
         self.canned
     }
 
-    /// What a canned list gives to the owner of the bucket, where the object is somebody else's.
+    /// The permission that a canned ACL gives the bucket owner on an object that another key owns.
     pub(crate) fn for_bucket_owner(&self) -> Option<Permission> {
         match self.canned {
             Some("bucket-owner-read") => Some(Permission::Read),
@@ -171,52 +171,52 @@ impl Acl {
         }
     }
 
-    /// Whether nobody but the owner has a permission.
+    /// Whether only the owner has permissions.
     pub(crate) fn is_private(&self, owner: &AccessKey) -> bool {
         let mut grants = self.grants.iter();
         grants.all(|grant| match &grant.grantee {
             Grantee::Owner => true,
             Grantee::Key(key) => key == owner,
-            Grantee::Everybody | Grantee::Signed | Grantee::LogDelivery => false,
+            Grantee::AllUsers | Grantee::AuthenticatedUsers | Grantee::LogDelivery => false,
         })
     }
 
-    /// Whether it says what is so in any case where lists do not count: that the owner of the bucket has every permission. AWS
-    /// does not take `private` for that.
-    pub(crate) fn leaves_all_to(&self, owner: &AccessKey) -> bool {
+    /// Whether the ACL gives permissions only to the bucket owner, so that it is accepted when ACLs are disabled. AWS
+    /// does not accept the canned ACL `private` in that case.
+    pub(crate) fn grants_only_to(&self, owner: &AccessKey) -> bool {
         self.canned.is_none_or(|canned| canned == "bucket-owner-full-control") && self.is_private(owner)
     }
 
-    /// Whether all, or all with any key, have a permission.
+    /// Whether it grants a permission to all users, or to all authenticated users.
     pub(crate) fn is_public(&self) -> bool {
         let mut grants = self.grants.iter();
-        grants.any(|grant| matches!(grant.grantee, Grantee::Everybody | Grantee::Signed))
+        grants.any(|grant| matches!(grant.grantee, Grantee::AllUsers | Grantee::AuthenticatedUsers))
     }
 
-    /// Whether the list of a bucket (`key` is nothing) or of an object lets a caller do something.
+    /// Whether the ACL allows the caller an action. `on_object` distinguishes the ACL of an object from that of a
+    /// bucket.
     pub(crate) fn allows(&self, caller: &Caller, action: &str, on_object: bool, ignores_public: bool) -> bool {
-        let Some(needed) = needed(action, on_object) else {
+        let Some(required) = required_permission(action, on_object) else {
             return false;
         };
         if on_object && matches!(caller, Caller::Key(key) if self.owner.as_ref() == Some(key)) {
             return true;
         }
         self.grants.iter().any(|grant| {
-            let has = match (&grant.grantee, caller) {
-                (Grantee::Everybody, _) | (Grantee::Signed, Caller::Key(_)) => !ignores_public,
+            let is_grantee = match (&grant.grantee, caller) {
+                (Grantee::AllUsers, _) | (Grantee::AuthenticatedUsers, Caller::Key(_)) => !ignores_public,
                 (Grantee::Key(key), Caller::Key(caller)) => key == caller,
-                // Owners have every right without a list.
-                (Grantee::Owner | Grantee::LogDelivery, _) | (Grantee::Signed | Grantee::Key(_), Caller::Anonymous) => {
-                    false
-                }
+                // Owners have all permissions regardless of the ACL.
+                (Grantee::Owner | Grantee::LogDelivery, _)
+                | (Grantee::AuthenticatedUsers | Grantee::Key(_), Caller::Anonymous) => false,
             };
-            has && (grant.permission == needed || grant.permission == Permission::FullControl)
+            is_grantee && (grant.permission == required || grant.permission == Permission::FullControl)
         })
     }
 }
 
-/// The permission that allows an action, by AWS's table; many actions are allowed by none.
-pub(crate) fn needed(action: &str, on_object: bool) -> Option<Permission> {
+/// The ACL permission that allows an action, according to AWS. Many actions have none.
+pub(crate) fn required_permission(action: &str, on_object: bool) -> Option<Permission> {
     match (on_object, action) {
         (false, "ListBucket" | "ListBucketVersions" | "ListBucketMultipartUploads") => Some(Permission::Read),
         (false, "PutObject" | "DeleteObject") => Some(Permission::Write),
@@ -233,8 +233,8 @@ impl Grantee {
     fn parse(text: &str) -> Option<Grantee> {
         Some(match text {
             "owner" => Grantee::Owner,
-            "everybody" => Grantee::Everybody,
-            "signed" => Grantee::Signed,
+            "everybody" => Grantee::AllUsers,
+            "signed" => Grantee::AuthenticatedUsers,
             "log-delivery" => Grantee::LogDelivery,
             _ => Grantee::Key(AccessKey(uri::decode(text.strip_prefix("key:")?).ok()?)),
         })
@@ -243,8 +243,8 @@ impl Grantee {
     fn to_text(&self) -> String {
         match self {
             Grantee::Owner => "owner".to_owned(),
-            Grantee::Everybody => "everybody".to_owned(),
-            Grantee::Signed => "signed".to_owned(),
+            Grantee::AllUsers => "everybody".to_owned(),
+            Grantee::AuthenticatedUsers => "signed".to_owned(),
             Grantee::LogDelivery => "log-delivery".to_owned(),
             Grantee::Key(key) => format!("key:{}", uri::encode(key.as_str().as_bytes(), b"")),
         }
@@ -280,11 +280,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_kept_as_they_were_set() {
+    fn acl_round_trips_through_its_stored_form() {
         let grant = |grantee, permission| AclGrant { grantee, permission };
         let grants = vec![
             grant(Grantee::Key(AccessKey("a,b=c %".to_owned())), Permission::ReadAcp),
-            grant(Grantee::Everybody, Permission::Read),
+            grant(Grantee::AllUsers, Permission::Read),
             grant(Grantee::LogDelivery, Permission::Write),
         ];
         for acl in [Acl::of(grants), Acl::of(Vec::new()), Acl::private()] {
@@ -313,17 +313,17 @@ mod tests {
     }
 
     #[test]
-    fn permissions_allow_what_aws_says() {
+    fn permissions_allow_the_actions_that_aws_documents() {
         let allows = |canned, action, on_object, caller: &Caller| {
             Acl::canned(canned).unwrap().allows(caller, action, on_object, false)
         };
-        let (nobody, key) = (Caller::Anonymous, Caller::Key(AccessKey("k".to_owned())));
-        assert!(allows("public-read", "GetObject", true, &nobody));
-        assert!(!allows("public-read", "GetObject", false, &nobody));
-        assert!(allows("public-read", "ListBucket", false, &nobody));
+        let (anonymous, key) = (Caller::Anonymous, Caller::Key(AccessKey("k".to_owned())));
+        assert!(allows("public-read", "GetObject", true, &anonymous));
+        assert!(!allows("public-read", "GetObject", false, &anonymous));
+        assert!(allows("public-read", "ListBucket", false, &anonymous));
         assert!(!allows("public-read", "PutObject", false, &key));
-        assert!(allows("public-read-write", "PutObject", false, &nobody));
-        assert!(!allows("authenticated-read", "GetObject", true, &nobody));
+        assert!(allows("public-read-write", "PutObject", false, &anonymous));
+        assert!(!allows("authenticated-read", "GetObject", true, &anonymous));
         assert!(allows("authenticated-read", "GetObject", true, &key));
         assert!(!allows("public-read-write", "DeleteBucket", false, &key));
         assert!(
@@ -338,7 +338,7 @@ mod tests {
         let other = Caller::Key(AccessKey("other".to_owned()));
         for action in ["GetObject", "GetObjectAcl", "PutObjectAcl"] {
             assert!(of_key.allows(&key, action, true, true));
-            assert!(!of_key.allows(&other, action, true, true) && !of_key.allows(&nobody, action, true, true));
+            assert!(!of_key.allows(&other, action, true, true) && !of_key.allows(&anonymous, action, true, true));
         }
         assert!(!of_key.allows(&key, "DeleteObject", true, false));
     }

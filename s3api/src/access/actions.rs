@@ -1,16 +1,16 @@
-//! The actions of S3, as policies name them, and which of them a request needs.
+//! The S3 actions that policies name, and the action that each operation requires.
 
 use super::facts::Anonymous;
 use super::pattern::{Case, Pattern, Wildcards};
 
-/// What an action is done to.
+/// The kind of resource that an action applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
     Bucket,
     Object,
 }
 
-/// Actions on objects. AWS has a few more, on things that do not exist here.
+/// Actions on objects. AWS has a few more, for features that do not exist here.
 const ON_OBJECTS: &[&str] = &[
     "AbortMultipartUpload",
     "BypassGovernanceRetention",
@@ -124,7 +124,7 @@ const ON_BUCKETS: &[&str] = &[
 
 /// Actions that MinIO accepts in a bucket policy and AWS does not. The first two also decide the operations of the same name.
 /// The others have no effect here: the operation does not exist, or is not about one bucket.
-const OF_MINIO: &[&str] = &[
+const MINIO_ACTIONS: &[&str] = &[
     "DeleteBucketCors",
     "HeadBucket",
     "ForceDeleteBucket",
@@ -217,8 +217,8 @@ const VERSIONED: &[(&str, &str)] = &[
     ("PutObjectTagging", "PutObjectVersionTagging"),
 ];
 
-/// The same for annotations. In earlier releases, the first action also applied to versions, so a policy that withholds it must
-/// keep withholding the second.
+/// Like [`VERSIONED`], for annotations. In earlier releases, the first action also applied to versions, so a policy
+/// that withholds it must keep withholding the second.
 pub(super) const VERSIONED_ANNOTATIONS: &[(&str, &str)] = &[
     ("DeleteObjectAnnotation", "DeleteObjectVersionAnnotation"),
     ("GetObjectAnnotation", "GetObjectVersionAnnotation"),
@@ -232,8 +232,8 @@ pub(crate) fn of_operation(operation: &'static str) -> &'static str {
 }
 
 /// Whether MinIO has an action with the name of this operation.
-pub(crate) fn is_of_minio(operation: &str) -> bool {
-    OF_MINIO.contains(&operation)
+pub(crate) fn is_minio_action(operation: &str) -> bool {
+    MINIO_ACTIONS.contains(&operation)
 }
 
 /// The action on a version of an object that corresponds to one on the current version.
@@ -246,13 +246,13 @@ fn renamed(names: &[(&'static str, &'static str)], name: &'static str) -> &'stat
     found.map_or(name, |(_, other)| other)
 }
 
-/// The actions that a policy means: `s3:GetObject`, `s3:Get*` or `*`.
-pub(super) fn named(text: &str) -> Result<Vec<(&'static str, Subject)>, String> {
-    let wrong = || format!("\"{text}\" is not an S3 action on buckets or objects");
+/// Expands an action in a policy, such as `s3:GetObject`, `s3:Get*` or `*`.
+pub(super) fn expand(text: &str) -> Result<Vec<(&'static str, Subject)>, String> {
+    let invalid = || format!("\"{text}\" is not an S3 action on buckets or objects");
     let name = match text.split_once(':') {
         Some((service, name)) if service.eq_ignore_ascii_case("s3") => name,
         None if text == "*" => text,
-        Some(_) | None => return Err(wrong()),
+        Some(_) | None => return Err(invalid()),
     };
     let pattern = Pattern::parse(name, Wildcards::Yes)?;
     let objects = ON_OBJECTS.iter().map(|name| (*name, Subject::Object));
@@ -260,7 +260,7 @@ pub(super) fn named(text: &str) -> Result<Vec<(&'static str, Subject)>, String> 
     let found: Vec<_> = all
         .filter(|(name, _)| pattern.matches(name, Case::Ignored, &Anonymous))
         .collect();
-    if found.is_empty() { Err(wrong()) } else { Ok(found) }
+    if found.is_empty() { Err(invalid()) } else { Ok(found) }
 }
 
 /// The action of MinIO that `text` names. Wildcards never include one, so they keep the meaning that they have on AWS.
@@ -268,7 +268,10 @@ pub(super) fn of_minio(text: &str) -> Option<&'static str> {
     let (_, name) = text
         .split_once(':')
         .filter(|(service, _)| service.eq_ignore_ascii_case("s3"))?;
-    OF_MINIO.iter().copied().find(|known| known.eq_ignore_ascii_case(name))
+    MINIO_ACTIONS
+        .iter()
+        .copied()
+        .find(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Every action on buckets and objects, without those of MinIO.
@@ -295,13 +298,13 @@ mod tests {
 
     #[test]
     fn actions_are_named_in_any_case_and_with_wildcards() {
-        let names = |text| named(text).map(|found| found.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
+        let names = |text| expand(text).map(|found| found.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
         assert_eq!(names("S3:getobject"), Ok(vec!["GetObject"]));
         assert_eq!(names("s3:ListBucket?ersions"), Ok(vec!["ListBucketVersions"]));
         assert_eq!(names("s3:*").unwrap().len(), ON_OBJECTS.len() + ON_BUCKETS.len());
         assert_eq!(names("*"), names("s3:*"));
-        for wrong in ["s3:GetObjekt", "GetObject", "ec2:*", "s3:", "", "s3:ListAllMyBuckets"] {
-            assert!(names(wrong).is_err(), "{wrong}");
+        for invalid in ["s3:GetObjekt", "GetObject", "ec2:*", "s3:", "", "s3:ListAllMyBuckets"] {
+            assert!(names(invalid).is_err(), "{invalid}");
         }
     }
 }

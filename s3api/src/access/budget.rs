@@ -10,9 +10,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::facts::{Facts, Key};
 
-/// The most steps for one action on one object. An evaluation does not yield, so this bounds how long it holds a thread.
+/// The maximum number of steps for one action on one object. An evaluation does not yield, so this bounds how long it
+/// holds a thread.
 pub(super) const DECISION_MAX_STEPS: usize = 4_000_000;
-/// The most steps for all decisions of a request in one bucket. DeleteObjects needs one for each key.
+/// The maximum number of steps for all decisions of a request in one bucket. DeleteObjects needs one decision for each
+/// key.
 pub(super) const REQUEST_MAX_STEPS: usize = 64_000_000;
 /// The longest header or parameter that a policy can compare.
 const VALUE_MAX_BYTES: usize = 8 << 10;

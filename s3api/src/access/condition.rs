@@ -1,4 +1,4 @@
-//! Conditions of a policy: an operator, a key, and what its values are compared with.
+//! Policy conditions, each of which consists of an operator, a condition key and the values to compare with.
 
 use super::facts::{Anonymous, COPY_SOURCE, Facts, Key, Kind, Source};
 use super::json::Json;
@@ -7,19 +7,19 @@ use crate::encryption::{KEY_ID, Method};
 use crate::http::clock::{self, WallTime};
 use crate::http::connection::network::Network;
 
-/// The parts of an ARN; wildcards do not reach beyond theirs.
+/// The number of colon-separated parts of an ARN. A wildcard matches only within its part.
 const ARN_PARTS: usize = 6;
 
-/// A condition: it holds for a request or it does not.
+/// A predicate on a request.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Condition {
     key: Key,
-    set: Set,
-    /// `…IfExists`: it holds for requests that say nothing of the key.
+    set: SetOperator,
+    /// `…IfExists`: the condition holds if the key is absent from the request.
     if_exists: bool,
-    /// `…Not…`: it holds where no value fits.
+    /// `…Not…`: the condition holds if no value matches.
     negated: bool,
-    test: Test,
+    comparison: Comparison,
     /// The encryption keys or source buckets that its values name without wildcards.
     names: Vec<String>,
     /// Whether its result can differ between the objects of one request.
@@ -30,20 +30,20 @@ pub(super) struct Condition {
     pub(super) ambiguous_number: Option<String>,
 }
 
-/// How many of the request's values must fit.
+/// How many of the request's values must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Set {
-    /// There is one at most.
+enum SetOperator {
+    /// No set operator: the key has at most one value.
     One,
     /// `ForAnyValue:`
     Any,
-    /// `ForAllValues:`; also none.
+    /// `ForAllValues:`, which also holds if there are no values.
     All,
 }
 
-/// What a value is compared with; one of several must fit.
+/// A comparison with a list of values, at least one of which must match.
 #[derive(Debug, Clone, PartialEq)]
-enum Test {
+enum Comparison {
     Text(Vec<Pattern>, Case),
     Arn(Vec<Vec<Pattern>>),
     Number(Order, Vec<f64>),
@@ -51,21 +51,21 @@ enum Test {
     Date(Order, Vec<i64>),
     Bool(Vec<bool>),
     Address(Vec<Network>),
-    /// Whether the request says nothing of the key.
+    /// Whether the key is absent from the request.
     Null(Vec<bool>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
-    Same,
+    Equal,
     Less,
-    LessOrSame,
+    LessOrEqual,
     Greater,
-    GreaterOrSame,
+    GreaterOrEqual,
 }
 
 impl Condition {
-    /// Reads one member of an operator: `"StringEquals": {"s3:prefix": ["a", "b"]}`.
+    /// Parses one member of an operator, such as `"StringEquals": {"s3:prefix": ["a", "b"]}`.
     pub(super) fn parse(operator: &str, key: &str, values: &Json) -> Result<Condition, String> {
         let key = Key::parse(key)?;
         let is_count = key.kind() == Kind::Number && key.source() != Some(Source::TlsVersion);
@@ -78,7 +78,7 @@ impl Condition {
             .texts()
             .filter(|values| !values.is_empty())
             .ok_or("the value must be a string or a non-empty array of strings")?;
-        // Clients name the source of a copy with a slash in front or without, and so do policies.
+        // Both clients and policies write the source of a copy with or without a leading slash.
         let is_source = key.source() == Some(Source::Header(COPY_SOURCE));
         let bare = values
             .iter()
@@ -95,16 +95,16 @@ impl Condition {
             .collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         let (set, name) = match operator.split_once(':') {
-            None => (Set::One, operator),
-            Some(("ForAnyValue", name)) => (Set::Any, name),
-            Some(("ForAllValues", name)) => (Set::All, name),
+            None => (SetOperator::One, operator),
+            Some(("ForAnyValue", name)) => (SetOperator::Any, name),
+            Some(("ForAllValues", name)) => (SetOperator::All, name),
             Some((other, _)) => {
                 return Err(format!(
                     "\"{other}:\" is neither \"ForAnyValue:\" nor \"ForAllValues:\""
                 ));
             }
         };
-        if key.has_many() && set == Set::One && name != "Null" {
+        if key.has_many() && set == SetOperator::One && name != "Null" {
             return Err(
                 "the key can have several values, so the operator needs \"ForAnyValue:\" or \"ForAllValues:\"".into(),
             );
@@ -113,8 +113,8 @@ impl Condition {
             Some("Null") | None => (name, false),
             Some(name) => (name, true),
         };
-        let (negated, test) = test(name, &values)?;
-        if !test.suits(key.kind()) {
+        let (negated, comparison) = parse_comparison(name, &values)?;
+        if !comparison.applies_to(key.kind()) {
             return Err("the operator cannot be used with the type of this key".to_owned());
         }
         let names = values.iter().filter_map(|value| match key.source() {
@@ -124,13 +124,13 @@ impl Condition {
         });
         let names = names.filter(|name| !name.contains(['*', '?', '$', '}'])).collect();
         let mut condition = Condition {
-            has_fractional_count: is_count && matches!(test, Test::Number(..)) && !has_only_integers,
+            has_fractional_count: is_count && matches!(comparison, Comparison::Number(..)) && !has_only_integers,
             ambiguous_number,
             key,
             set,
             if_exists,
             negated,
-            test,
+            comparison,
             names,
             varies_by_object: false,
         };
@@ -156,12 +156,16 @@ impl Condition {
         self.keys().all(is_known) && !self.holds(&Anonymous)
     }
 
-    /// What it asks of a request.
+    /// The condition keys that it depends on, including those in policy variables.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
-        let patterns: Vec<&Pattern> = match &self.test {
-            Test::Text(patterns, _) => patterns.iter().collect(),
-            Test::Arn(arns) => arns.iter().flatten().collect(),
-            Test::Number(..) | Test::Date(..) | Test::Bool(_) | Test::Address(_) | Test::Null(_) => Vec::new(),
+        let patterns: Vec<&Pattern> = match &self.comparison {
+            Comparison::Text(patterns, _) => patterns.iter().collect(),
+            Comparison::Arn(arns) => arns.iter().flatten().collect(),
+            Comparison::Number(..)
+            | Comparison::Date(..)
+            | Comparison::Bool(_)
+            | Comparison::Address(_)
+            | Comparison::Null(_) => Vec::new(),
         };
         let in_values = patterns.into_iter().flat_map(Pattern::keys);
         std::iter::once(&self.key).chain(in_values)
@@ -169,24 +173,24 @@ impl Condition {
 
     pub(super) fn holds(&self, facts: &dyn Facts) -> bool {
         let values = facts.values(&self.key);
-        if let Test::Null(wanted) = &self.test {
-            return wanted.contains(&values.is_empty());
+        if let Comparison::Null(expected) = &self.comparison {
+            return expected.contains(&values.is_empty());
         }
         if values.is_empty() {
             return self.if_exists
                 || match self.set {
-                    Set::One => self.negated,
-                    Set::Any => false,
-                    Set::All => true,
+                    SetOperator::One => self.negated,
+                    SetOperator::Any => false,
+                    SetOperator::All => true,
                 };
         }
         if self.key.has_aliases() {
             return values.iter().any(|value| self.matches(value, facts)) != self.negated;
         }
-        let mut fitting = values.iter().map(|value| self.matches(value, facts) != self.negated);
+        let mut results = values.iter().map(|value| self.matches(value, facts) != self.negated);
         match self.set {
-            Set::One | Set::All => fitting.all(|fits| fits),
-            Set::Any => fitting.any(|fits| fits),
+            SetOperator::One | SetOperator::All => results.all(|is_match| is_match),
+            SetOperator::Any => results.any(|is_match| is_match),
         }
     }
 
@@ -194,46 +198,46 @@ impl Condition {
         // A name, an alias and any ARN that ends with the name all select the same encryption key.
         let is_same_key =
             || self.key.source() == Some(Source::Header(KEY_ID)) && self.names.contains(&encryption_key_name(value));
-        self.test.fits(value, facts) || is_same_key()
+        self.comparison.matches(value, facts) || is_same_key()
     }
 
-    /// Whether it can only hold for requests of a few, by AWS's rules of what is public: from certain networks, or with
-    /// certain keys.
+    /// Whether it restricts a statement to specific networks or access keys, so that AWS does not consider the
+    /// statement public.
     pub(super) fn is_narrow(&self) -> bool {
         let Some(source) = self.key.source() else {
             return false;
         };
-        if self.negated || self.if_exists || self.set == Set::All {
+        if self.negated || self.if_exists || self.set == SetOperator::All {
             return false;
         }
-        match (&self.test, source) {
-            (Test::Address(networks), Source::Address) => networks.iter().all(Network::is_narrow),
-            (Test::Text(patterns, _), Source::Caller | Source::CallerName | Source::CallerArn) => {
+        match (&self.comparison, source) {
+            (Comparison::Address(networks), Source::Address) => networks.iter().all(Network::is_narrow),
+            (Comparison::Text(patterns, _), Source::Caller | Source::CallerName | Source::CallerArn) => {
                 patterns.iter().all(Pattern::is_fixed)
             }
-            (Test::Arn(arns), Source::CallerArn) => arns.iter().flatten().all(Pattern::is_fixed),
+            (Comparison::Arn(arns), Source::CallerArn) => arns.iter().flatten().all(Pattern::is_fixed),
             (_, _) => false,
         }
     }
 }
 
-/// The test that an operator makes, and whether it is negated.
-fn test(operator: &str, values: &[&str]) -> Result<(bool, Test), String> {
+/// Parses an operator and its values. Returns whether the operator is negated, and its comparison.
+fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison), String> {
     let unknown = || format!("\"{operator}\" is not a condition operator");
-    let texts = |wildcards, case| Ok::<Test, String>(Test::Text(patterns(values, wildcards)?, case));
+    let texts = |wildcards, case| Ok::<Comparison, String>(Comparison::Text(patterns(values, wildcards)?, case));
     Ok(match operator {
-        "StringEquals" => (false, texts(Wildcards::No, Case::Counts)?),
-        "StringNotEquals" => (true, texts(Wildcards::No, Case::Counts)?),
+        "StringEquals" => (false, texts(Wildcards::No, Case::Sensitive)?),
+        "StringNotEquals" => (true, texts(Wildcards::No, Case::Sensitive)?),
         "StringEqualsIgnoreCase" => (false, texts(Wildcards::No, Case::Ignored)?),
         "StringNotEqualsIgnoreCase" => (true, texts(Wildcards::No, Case::Ignored)?),
-        "StringLike" => (false, texts(Wildcards::Yes, Case::Counts)?),
-        "StringNotLike" => (true, texts(Wildcards::Yes, Case::Counts)?),
-        "ArnEquals" | "ArnLike" => (false, Test::Arn(parsed(values, arn)?)),
-        "ArnNotEquals" | "ArnNotLike" => (true, Test::Arn(parsed(values, arn)?)),
-        "Bool" => (false, Test::Bool(parsed(values, truth)?)),
-        "Null" => (false, Test::Null(parsed(values, truth)?)),
-        "IpAddress" => (false, Test::Address(parsed(values, |text| text.parse().ok())?)),
-        "NotIpAddress" => (true, Test::Address(parsed(values, |text| text.parse().ok())?)),
+        "StringLike" => (false, texts(Wildcards::Yes, Case::Sensitive)?),
+        "StringNotLike" => (true, texts(Wildcards::Yes, Case::Sensitive)?),
+        "ArnEquals" | "ArnLike" => (false, Comparison::Arn(parsed(values, arn)?)),
+        "ArnNotEquals" | "ArnNotLike" => (true, Comparison::Arn(parsed(values, arn)?)),
+        "Bool" => (false, Comparison::Bool(parsed(values, parse_bool)?)),
+        "Null" => (false, Comparison::Null(parsed(values, parse_bool)?)),
+        "IpAddress" => (false, Comparison::Address(parsed(values, |text| text.parse().ok())?)),
+        "NotIpAddress" => (true, Comparison::Address(parsed(values, |text| text.parse().ok())?)),
         _ => {
             let (number, order) = match (operator.strip_prefix("Numeric"), operator.strip_prefix("Date")) {
                 (Some(order), _) => (true, order),
@@ -241,19 +245,19 @@ fn test(operator: &str, values: &[&str]) -> Result<(bool, Test), String> {
                 (None, None) => return Err(unknown()),
             };
             let (negated, order) = match order {
-                "Equals" => (false, Order::Same),
-                "NotEquals" => (true, Order::Same),
+                "Equals" => (false, Order::Equal),
+                "NotEquals" => (true, Order::Equal),
                 "LessThan" => (false, Order::Less),
-                "LessThanEquals" => (false, Order::LessOrSame),
+                "LessThanEquals" => (false, Order::LessOrEqual),
                 "GreaterThan" => (false, Order::Greater),
-                "GreaterThanEquals" => (false, Order::GreaterOrSame),
+                "GreaterThanEquals" => (false, Order::GreaterOrEqual),
                 _ => return Err(unknown()),
             };
-            let test = match number {
-                true => Test::Number(order, parsed(values, number_of)?),
-                false => Test::Date(order, parsed(values, moment)?),
+            let comparison = match number {
+                true => Comparison::Number(order, parsed(values, parse_number)?),
+                false => Comparison::Date(order, parsed(values, parse_time)?),
             };
-            (negated, test)
+            (negated, comparison)
         }
     })
 }
@@ -267,16 +271,16 @@ fn parsed<T>(values: &[&str], parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T
     values.iter().map(one).collect()
 }
 
-fn truth(text: &str) -> Option<bool> {
-    let is = |wanted: &str| text.eq_ignore_ascii_case(wanted);
+fn parse_bool(text: &str) -> Option<bool> {
+    let is = |expected: &str| text.eq_ignore_ascii_case(expected);
     (is("true") || is("false")).then(|| is("true"))
 }
 
-fn number_of(text: &str) -> Option<f64> {
+fn parse_number(text: &str) -> Option<f64> {
     text.trim().parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// The name of the cluster key that an id, an alias or an ARN selects.
+/// The name of the cluster key that an ID, an alias or an ARN selects.
 fn encryption_key_name(id: &str) -> String {
     let method = Method::Named {
         id: id.to_owned(),
@@ -294,7 +298,7 @@ fn arn(text: &str) -> Option<Vec<Pattern>> {
     patterns.collect()
 }
 
-/// An ARN of a caller as it is here, where keys have no account: `arn:aws:iam:::user/KEY`.
+/// Normalises a caller's ARN to `arn:aws:iam:::user/KEY`, because access keys have no account.
 fn without_account(arn: &str) -> String {
     let mut parts: Vec<&str> = arn.splitn(ARN_PARTS, ':').collect();
     if let [_, _, "iam", _, account, resource] = parts.as_mut_slice() {
@@ -307,55 +311,55 @@ fn without_account(arn: &str) -> String {
     parts.join(":")
 }
 
-/// Seconds since the epoch: a number of them, or a date such as `2026`, `2026-01-31`, `2026-01-31T12:00Z` or
-/// `2026-01-31T12:00:00.5+02:00`.
-fn moment(text: &str) -> Option<i64> {
+/// Parses a time into seconds since the epoch. It is either that number, or a date such as `2026`, `2026-01-31`,
+/// `2026-01-31T12:00Z` or `2026-01-31T12:00:00.5+02:00`.
+fn parse_time(text: &str) -> Option<i64> {
     let text = text.trim();
     let seconds = text.parse().ok().filter(|_| text.len() != "YYYY".len());
     seconds.or_else(|| clock::parse_iso(text).map(WallTime::seconds))
 }
 
-impl Test {
-    /// Whether values of this kind can be compared like this.
-    fn suits(&self, kind: Kind) -> bool {
+impl Comparison {
+    /// Whether this comparison applies to keys of this type.
+    fn applies_to(&self, kind: Kind) -> bool {
         match self {
-            Test::Text(..) | Test::Null(_) => true,
-            Test::Arn(_) => matches!(kind, Kind::Arn | Kind::Text | Kind::Texts),
-            Test::Number(..) => matches!(kind, Kind::Number | Kind::Epoch),
-            Test::Date(..) => matches!(kind, Kind::Date | Kind::Epoch),
-            Test::Bool(_) => kind == Kind::Bool,
-            Test::Address(_) => kind == Kind::Address,
+            Comparison::Text(..) | Comparison::Null(_) => true,
+            Comparison::Arn(_) => matches!(kind, Kind::Arn | Kind::Text | Kind::Texts),
+            Comparison::Number(..) => matches!(kind, Kind::Number | Kind::Epoch),
+            Comparison::Date(..) => matches!(kind, Kind::Date | Kind::Epoch),
+            Comparison::Bool(_) => kind == Kind::Bool,
+            Comparison::Address(_) => kind == Kind::Address,
         }
     }
 
-    fn fits(&self, value: &str, facts: &dyn Facts) -> bool {
+    fn matches(&self, value: &str, facts: &dyn Facts) -> bool {
         match self {
-            Test::Text(patterns, case) => patterns.iter().any(|one| one.matches(value, *case, facts)),
-            Test::Arn(arns) => arns.iter().any(|parts| {
+            Comparison::Text(patterns, case) => patterns.iter().any(|one| one.matches(value, *case, facts)),
+            Comparison::Arn(arns) => arns.iter().any(|parts| {
                 if !facts.spend(value.len()) {
                     return false;
                 }
                 let mut found = value.splitn(ARN_PARTS, ':');
-                let fits = |part: &Pattern| {
+                let is_match = |part: &Pattern| {
                     let text = found.next();
-                    text.is_some_and(|text| part.matches(text, Case::Counts, facts))
+                    text.is_some_and(|text| part.matches(text, Case::Sensitive, facts))
                 };
-                parts.iter().all(fits)
+                parts.iter().all(is_match)
             }),
-            Test::Number(order, numbers) => {
-                let value = number_of(value);
+            Comparison::Number(order, numbers) => {
+                let value = parse_number(value);
                 value.is_some_and(|value| numbers.iter().any(|number| order.holds(&value, number)))
             }
-            Test::Date(order, dates) => {
-                let value = moment(value);
+            Comparison::Date(order, dates) => {
+                let value = parse_time(value);
                 value.is_some_and(|value| dates.iter().any(|date| order.holds(&value, date)))
             }
-            Test::Bool(wanted) => truth(value).is_some_and(|value| wanted.contains(&value)),
-            Test::Address(networks) => {
+            Comparison::Bool(expected) => parse_bool(value).is_some_and(|value| expected.contains(&value)),
+            Comparison::Address(networks) => {
                 let address = value.parse().ok();
                 address.is_some_and(|address| networks.iter().any(|network| network.contains(address)))
             }
-            Test::Null(_) => false,
+            Comparison::Null(_) => false,
         }
     }
 }
@@ -363,11 +367,11 @@ impl Test {
 impl Order {
     fn holds<T: PartialOrd>(self, value: &T, other: &T) -> bool {
         match self {
-            Order::Same => value == other,
+            Order::Equal => value == other,
             Order::Less => value < other,
-            Order::LessOrSame => value <= other,
+            Order::LessOrEqual => value <= other,
             Order::Greater => value > other,
-            Order::GreaterOrSame => value >= other,
+            Order::GreaterOrEqual => value >= other,
         }
     }
 }

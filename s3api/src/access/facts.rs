@@ -1,4 +1,4 @@
-//! What a policy can ask about a request.
+//! Condition keys: the properties of a request that a policy can test.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -37,13 +37,13 @@ impl Facts for Anonymous {
 pub(crate) enum Key {
     /// One of [`KEYS`].
     Known(&'static KnownKey),
-    /// The tag of that name that the object has.
+    /// The stored object's tag with this key.
     ExistingTag(String),
-    /// The tag of that name that the request gives the object.
+    /// The tag with this key that the request sets.
     RequestTag(String),
 }
 
-/// A condition key whose name has no part that is up to the policy.
+/// A condition key with a fixed name, unlike the keys for tags.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct KnownKey {
     pub(crate) name: &'static str,
@@ -55,11 +55,11 @@ pub(crate) struct KnownKey {
 
 type Actions = &'static [&'static str];
 
-/// What the values of a key are.
+/// The type of a key's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
-    /// Several texts.
+    /// A list of strings.
     Texts,
     Number,
     Date,
@@ -73,7 +73,7 @@ pub(crate) enum Kind {
 /// Where the values of a key come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The address that the connection comes from.
+    /// The client's IP address.
     Address,
     /// Whether the connection is encrypted.
     Tls,
@@ -83,15 +83,15 @@ pub(crate) enum Source {
     Date,
     /// The time, in seconds since the epoch.
     Epoch,
-    /// The id of the access key, if there is one.
+    /// The ID of the access key, if there is one.
     Caller,
-    /// The name and the id of the access key.
+    /// The name and the ID of the access key.
     CallerName,
-    /// The name and the id of the access key, each as an ARN.
+    /// The name and the ID of the access key, each as an ARN.
     CallerArn,
     /// `User` or `Anonymous`.
     CallerKind,
-    /// `false`: no service of AWS asks here.
+    /// Always `false`, because no request comes from an AWS service.
     Never,
     /// A header.
     Header(&'static str),
@@ -101,11 +101,11 @@ pub(crate) enum Source {
     SignaturePlace,
     /// `AWS4-HMAC-SHA256` or `AWS`.
     SignatureVersion,
-    /// Milliseconds since the signature was made.
+    /// The age of the signature in milliseconds.
     SignatureAge,
     /// The names of the tags that the request gives the object.
     TagNames,
-    /// Whether the request makes an object.
+    /// Whether the request creates an object.
     Creation,
     /// The end of the retention that the request sets.
     RetainUntil,
@@ -193,8 +193,8 @@ const ON_TAGGED_OBJECTS: Actions = &[
     "UpdateObjectEncryption",
 ];
 
-/// The keys of AWS that mean something here. Others are refused: of what nobody asks here, such as networks of AWS, a policy
-/// that goes by it could not do what its author wants.
+/// The supported condition keys. Others, such as those for AWS networks, are rejected: no request has a value for them,
+/// so the policy could not work as intended.
 #[rustfmt::skip] // One line for each key.
 pub(crate) const KEYS: &[KnownKey] = &[
     key("aws:CurrentTime", Kind::Date, Source::Date),
@@ -264,7 +264,7 @@ const EXISTING_TAG: &str = "s3:ExistingObjectTag/";
 const REQUEST_TAG: &str = "s3:RequestObjectTag/";
 
 impl Key {
-    /// Names of keys are read in any case of letters; names of tags are not.
+    /// Parses a condition key. Its name is case-insensitive, except for the key of a tag.
     pub(super) fn parse(name: &str) -> Result<Key, String> {
         let tag = |start: &str| {
             let (found, tag) = name.split_at_checked(start.len())?;
@@ -289,7 +289,7 @@ impl Key {
         }
     }
 
-    /// Whether a request can say several things of it.
+    /// Whether the key can have several values in one request.
     pub(super) fn has_many(&self) -> bool {
         self.kind() == Kind::Texts
     }
@@ -377,23 +377,23 @@ impl fmt::Display for Key {
 pub(super) mod tests {
     use super::{Cow, Facts, Key, Kind};
 
-    /// What a request says, by the names of the keys.
+    /// The values of a request, by the name of their condition key.
     #[derive(Debug, Clone, Default)]
-    pub(crate) struct Said(Vec<(String, Vec<String>)>);
+    pub(crate) struct TestFacts(Vec<(String, Vec<String>)>);
 
-    impl Said {
-        pub(crate) fn of(said: &[(&str, &[&str])]) -> Said {
+    impl TestFacts {
+        pub(crate) fn of(facts: &[(&str, &[&str])]) -> TestFacts {
             let own = |(name, values): &(&str, &[&str])| {
                 (
                     (*name).to_owned(),
                     values.iter().map(|value| (*value).to_owned()).collect(),
                 )
             };
-            Said(said.iter().map(own).collect())
+            TestFacts(facts.iter().map(own).collect())
         }
     }
 
-    impl Facts for Said {
+    impl Facts for TestFacts {
         fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
             let found = self.0.iter().find(|(name, _)| Key::parse(name).as_ref() == Ok(key));
             found.map_or_else(Vec::new, |(_, values)| {
@@ -403,12 +403,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn keys_are_found_in_any_case_and_tags_as_they_are() {
+    fn key_names_are_case_insensitive_but_tag_keys_are_not() {
         assert_eq!(Key::parse("AWS:sourceip").map(|key| key.kind()), Ok(Kind::Address));
         let tag = Key::parse("s3:existingobjecttag/Color");
         assert_eq!(tag, Ok(Key::ExistingTag("Color".to_owned())));
-        for wrong in ["aws:SourceVpc", "s3:ExistingObjectTag/", "prefix", ""] {
-            assert!(Key::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["aws:SourceVpc", "s3:ExistingObjectTag/", "prefix", ""] {
+            assert!(Key::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! JSON as a policy is read from it. An element that occurs twice is refused: one of the two would not count.
+//! The JSON representation of a policy. Duplicate members are rejected, because one of them would be silently ignored.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// A value. Numbers and truth values are texts, for a policy may write them with or without quotes.
+/// A JSON value. Integers and booleans become text, because a policy may write them with or without quotes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Json {
     Text(String),
@@ -24,7 +24,7 @@ pub(crate) struct Float {
 }
 
 impl Json {
-    /// Reads a document as editors save it: a byte-order mark may stand in front.
+    /// Parses a document. It may start with a byte-order mark, which some editors add.
     pub(super) fn read(text: &str) -> Result<Json, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let json = serde_json::from_str::<Json>(text);
@@ -44,7 +44,7 @@ impl Json {
         }
     }
 
-    /// The same with each number in its shortest spelling, for operators that compare values instead of text.
+    /// Converts each number to its shortest spelling, for operators that compare values instead of text.
     pub(super) fn normalised(&self) -> Json {
         match self {
             Json::Float(float) => Json::Text(float.value.clone()),
@@ -62,7 +62,7 @@ impl Json {
         }
     }
 
-    /// One text, or a list of texts.
+    /// The strings in this value, if it is a scalar or a list of scalars.
     pub(super) fn texts(&self) -> Option<Vec<&str>> {
         match self {
             Json::Text(text) | Json::Float(Float { written: text, .. }) => Some(vec![text]),
@@ -80,7 +80,7 @@ impl Json {
         }
     }
 
-    /// One text.
+    /// The text of this value, if it is a scalar.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Json::Text(text) | Json::Float(Float { written: text, .. }) => Some(text),
@@ -183,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn documents_are_read_as_people_save_them() {
+    fn byte_order_mark_and_crlf_are_accepted_and_invalid_json_is_rejected() {
         let text = |text: &str| Json::Text(text.to_owned());
         let read = Json::read("\u{feff}{\r\n  \"a\": [true, 7, \"x\"]\r\n}\r\n");
         let list = Json::List(vec![text("true"), text("7"), text("x")]);
         assert_eq!(read, Ok(Json::Map(vec![("a".to_owned(), list)])));
-        for wrong in [
+        for invalid in [
             "",
             "{",
             "{\"a\": null}",
@@ -196,7 +196,7 @@ mod tests {
             "{\"a\": 1, \"a\": 2}",
             &"[".repeat(100_000),
         ] {
-            assert!(Json::read(wrong).is_err(), "{wrong:.40}");
+            assert!(Json::read(invalid).is_err(), "{invalid:.40}");
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Who may do what.
+//! Access control: grants, bucket policies, ACLs and rate limits.
 //!
-//! One function decides about every request: [`decide`]. It knows no store and no HTTP. What it goes by:
+//! One pure function, `decide`, authorises every request without accessing the store or HTTP. It applies these rules:
 //!
-//! 1. A *denial* in the bucket's policy wins over all that follows.
-//! 2. The *owner* of the bucket may do everything, and other keys what they were granted ([`BucketInfo::grants`]).
-//! 3. The bucket's *policy* allows more ([`policy`]).
-//! 4. *Access control lists* of the bucket and of single objects allow more, unless the owner has switched them off ([`acl`]).
-//! 5. The *public-access block* takes back what 3 and 4 give to everybody.
+//! 1. A `Deny` in the bucket policy overrides everything below.
+//! 2. The bucket *owner* may do everything, and other keys have their *grants* ([`BucketInfo::grants`]).
+//! 3. The bucket *policy* can allow more.
+//! 4. The *ACLs* of the bucket and of its objects can allow more, unless the owner has disabled them.
+//! 5. The *public-access block* revokes the public access that 3 and 4 allow.
 //!
-//! Nobody can lock the owner out of a bucket: the owner can always read, replace and delete the policy.
+//! The owner cannot be locked out of a bucket, because the owner can always read, replace and delete the policy.
 
 pub(crate) mod acl;
 pub(crate) mod actions;
@@ -26,20 +26,20 @@ use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, access};
 use crate::object::Metadata;
 use acl::{ACL, Acl};
 use facts::Facts;
-use policy::{Deed, Needs, Opinion, Policy};
+use policy::{Needs, Policy, PolicyDecision, PolicyQuery};
 
-/// Who owns an object or upload, by what is kept beside it; nothing if it is the owner of the bucket.
+/// The owner that is recorded in the metadata of an object or upload; `None` if it belongs to the bucket owner.
 pub fn owner_of(metadata: &Metadata) -> Option<AccessKey> {
     metadata.beside.get(ACL).and_then(|text| Acl::parse(text))?.owner
 }
 
-/// What the owner of a bucket has set about who may do what, parsed once for each change.
+/// The access settings of a bucket, parsed once for each change.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
     pub(crate) policy: PolicyRule,
-    pub(crate) block: Block,
+    pub(crate) block: PublicAccessBlock,
     pub(crate) ownership: Option<Ownership>,
-    /// The list of the bucket itself.
+    /// The bucket's ACL.
     pub(crate) acl: Option<Acl>,
     /// Whether the bucket has ever had versioning. If not, the null version is the current object.
     pub(crate) is_versioned: bool,
@@ -53,150 +53,155 @@ pub(crate) enum PolicyRule {
         policy: Policy,
         is_public: bool,
     },
-    /// A later version of this program has accepted it. It may deny anything, so only the owner gets in.
+    /// The policy was set by a newer release and cannot be parsed. It could deny anything, so only the owner has
+    /// access.
     Unreadable,
 }
 
 /// The public-access block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Block {
-    /// No list may be set that lets everybody in.
+pub(crate) struct PublicAccessBlock {
+    /// `BlockPublicAcls`: public ACLs cannot be set.
     pub(crate) block_acls: bool,
-    /// Lists let nobody in by letting everybody in.
+    /// `IgnorePublicAcls`: public grants in ACLs have no effect.
     pub(crate) ignore_acls: bool,
-    /// No policy may be set that lets everybody in.
+    /// `BlockPublicPolicy`: a public policy cannot be set.
     pub(crate) block_policy: bool,
-    /// Where the policy lets everybody in, only keys with rights of their own get in.
+    /// `RestrictPublicBuckets`: a public policy applies only to keys that have a grant in the bucket.
     pub(crate) restrict_buckets: bool,
 }
 
-/// Whose the objects are, and whether lists count.
+/// The ownership controls of a bucket, which determine who owns new objects and whether ACLs apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
-    /// Lists do not count.
+    /// ACLs are disabled.
     BucketOwnerEnforced,
     BucketOwnerPreferred,
     ObjectWriter,
 }
 
-/// What is known of the object that a request is about.
+/// The state of the object that a request addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subject<'s> {
-    /// Nothing yet.
+    /// The object has not been looked up yet.
     Unknown,
-    /// It does not exist, or the request is about none.
+    /// The object does not exist, or the request addresses none.
     None,
-    /// It exists, with this access control list.
+    /// The object exists, and has this stored ACL.
     Object(Option<&'s str>),
 }
 
-/// A request for a decision.
+/// The input of an access decision.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Question<'q> {
+pub(crate) struct AccessRequest<'q> {
     pub(crate) bucket: &'q BucketInfo,
     pub(crate) rules: &'q Rules,
-    pub(crate) deed: Deed<'q>,
-    /// What a key must have been granted.
-    pub(crate) right: Action,
+    pub(crate) query: PolicyQuery<'q>,
+    /// The permission that a key's grant must include.
+    pub(crate) grant: Action,
     pub(crate) subject: Subject<'q>,
 }
 
-/// A decision, with the rule that made it.
+/// The result of an access decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Allowed,
-    Refused(Refusal),
-    /// It depends on the object: ask again when it is known.
-    Depends,
+    Denied(DenialReason),
+    /// The decision depends on the object, and must be repeated after it has been looked up.
+    NeedsObject,
 }
 
-/// Why a request is refused: for the log, as the client learns no more than that it is.
+/// The reason for a denial. It is logged, but not revealed to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
-    /// A rule is against it.
+pub(crate) enum DenialReason {
+    /// A rule explicitly denies the request.
     #[error("{0}")]
-    Denied(String),
-    /// No rule is for it.
+    Explicit(String),
+    /// No rule allows the request.
     #[error("no grant, policy or ACL allows the request")]
     NoRule,
 }
 
-/// Whether a request may happen.
-pub(crate) fn decide(question: &Question<'_>, facts: &dyn Facts) -> Verdict {
-    let Question {
-        bucket, rules, deed, ..
-    } = question;
-    let denied = |why| Verdict::Refused(Refusal::Denied(why));
-    let granted = access(deed.caller, bucket);
-    let is_owner = matches!(deed.caller, Caller::Key(key) if *key == bucket.owner);
-    if is_owner && is_about_policy(deed.action) {
+/// Decides whether a request is allowed.
+pub(crate) fn decide(request: &AccessRequest<'_>, facts: &dyn Facts) -> Verdict {
+    let AccessRequest {
+        bucket, rules, query, ..
+    } = request;
+    let denied = |reason| Verdict::Denied(DenialReason::Explicit(reason));
+    let granted = access(query.caller, bucket);
+    let is_owner = matches!(query.caller, Caller::Key(key) if *key == bucket.owner);
+    if is_owner && is_policy_action(query.action) {
         return Verdict::Allowed;
     }
-    let opinion = match &rules.policy {
-        PolicyRule::None => Opinion::Silent,
-        PolicyRule::Unreadable if is_owner => Opinion::Silent,
+    let decision = match &rules.policy {
+        PolicyRule::None => PolicyDecision::NotApplicable,
+        PolicyRule::Unreadable if is_owner => PolicyDecision::NotApplicable,
         PolicyRule::Unreadable => {
             return denied("the policy was set by a newer version of Trellis and cannot be read".to_owned());
         }
         PolicyRule::Known { policy, .. } => {
-            if question.subject == Subject::Unknown && policy.needs(Some(deed.action), |needs| needs.existing_tags) {
-                return Verdict::Depends;
+            if request.subject == Subject::Unknown && policy.needs(Some(query.action), |needs| needs.existing_tags) {
+                return Verdict::NeedsObject;
             }
-            policy.judge(deed, facts)
+            policy.evaluate(query, facts)
         }
     };
-    match opinion {
-        Opinion::Denied(statement) => return denied(format!("{statement} of the policy denies the request")),
-        Opinion::LimitExceeded => return denied("the request exceeds the limits of policy evaluation".to_owned()),
-        Opinion::Allowed(_) | Opinion::Silent => {}
+    match decision {
+        PolicyDecision::Denied(statement) => return denied(format!("{statement} of the policy denies the request")),
+        PolicyDecision::LimitExceeded => {
+            return denied("the request exceeds the limits of policy evaluation".to_owned());
+        }
+        PolicyDecision::Allowed(_) | PolicyDecision::NotApplicable => {}
     }
-    if granted.allows(question.right) {
+    if granted.allows(request.grant) {
         return Verdict::Allowed;
     }
-    let is_closed = rules.block.restrict_buckets;
-    let reads_current = deed.action == "GetObject" || (deed.action == "GetObjectVersion" && !rules.is_versioned);
-    if bucket.is_public() && reads_current && !is_closed {
+    let is_restricted = rules.block.restrict_buckets;
+    let reads_current = query.action == "GetObject" || (query.action == "GetObjectVersion" && !rules.is_versioned);
+    if bucket.is_public() && reads_current && !is_restricted {
         return Verdict::Allowed;
     }
-    if matches!(opinion, Opinion::Allowed(_)) && (granted != Access::None || !is_closed || !rules.has_public_policy()) {
+    if matches!(decision, PolicyDecision::Allowed(_))
+        && (granted != Access::None || !is_restricted || !rules.has_public_policy())
+    {
         return Verdict::Allowed;
     }
-    question.by_lists()
+    request.decide_by_acls()
 }
 
-impl Question<'_> {
-    fn by_lists(&self) -> Verdict {
-        let refused = || Verdict::Refused(Refusal::NoRule);
-        if !self.rules.uses_lists() {
-            return refused();
+impl AccessRequest<'_> {
+    fn decide_by_acls(&self) -> Verdict {
+        let not_allowed = || Verdict::Denied(DenialReason::NoRule);
+        if !self.rules.acls_enabled() {
+            return not_allowed();
         }
         let ignores_public = self.rules.block.ignore_acls;
-        let allows = |acl: &Acl, on_object| acl.allows(self.deed.caller, self.deed.action, on_object, ignores_public);
+        let allows = |acl: &Acl, on_object| acl.allows(self.query.caller, self.query.action, on_object, ignores_public);
         if self.rules.acl.as_ref().is_some_and(|acl| allows(acl, false)) {
             return Verdict::Allowed;
         }
         match self.subject {
-            Subject::Unknown if acl::needed(self.deed.action, true).is_some() => Verdict::Depends,
+            Subject::Unknown if acl::required_permission(self.query.action, true).is_some() => Verdict::NeedsObject,
             Subject::Object(Some(text)) if Acl::parse(text).is_some_and(|acl| allows(&acl, true)) => Verdict::Allowed,
-            Subject::Unknown | Subject::None | Subject::Object(_) => refused(),
+            Subject::Unknown | Subject::None | Subject::Object(_) => not_allowed(),
         }
     }
 }
 
 /// The owner of a bucket can always change its policy, as the owner of an account can on AWS.
-fn is_about_policy(action: &str) -> bool {
+fn is_policy_action(action: &str) -> bool {
     matches!(action, "GetBucketPolicy" | "PutBucketPolicy" | "DeleteBucketPolicy")
 }
 
 impl Rules {
-    /// Whether the access control list of the bucket lets the caller write objects.
-    pub(crate) fn lists_let_write(&self, caller: &Caller) -> bool {
+    /// Whether the bucket's ACL allows the caller to write objects.
+    pub(crate) fn acl_allows_write(&self, caller: &Caller) -> bool {
         let allows = |acl: &Acl| acl.allows(caller, "PutObject", false, self.block.ignore_acls);
-        self.uses_lists() && self.acl.as_ref().is_some_and(allows)
+        self.acls_enabled() && self.acl.as_ref().is_some_and(allows)
     }
 
-    /// Whether access control lists count.
-    pub(crate) fn uses_lists(&self) -> bool {
+    /// Whether ACLs are enabled.
+    pub(crate) fn acls_enabled(&self) -> bool {
         self.ownership != Some(Ownership::BucketOwnerEnforced)
     }
 
@@ -224,15 +229,15 @@ impl Rules {
     }
 }
 
-impl Block {
-    pub(crate) const ALL: Block = Block {
+impl PublicAccessBlock {
+    pub(crate) const ALL: PublicAccessBlock = PublicAccessBlock {
         block_acls: true,
         ignore_acls: true,
         block_policy: true,
         restrict_buckets: true,
     };
 
-    /// Its names in documents of S3, with the settings.
+    /// The four settings, with their names in S3 documents.
     pub(crate) fn parts(self) -> [(&'static str, bool); 4] {
         [
             ("BlockPublicAcls", self.block_acls),
@@ -242,14 +247,14 @@ impl Block {
         ]
     }
 
-    /// The settings that are on, as they are kept.
+    /// The stored form: the names of the enabled settings.
     pub(crate) fn to_text(self) -> String {
         let on = self.parts().into_iter().filter(|(_, on)| *on).map(|(name, _)| name);
         on.collect::<Vec<_>>().join(",")
     }
 
-    pub(crate) fn parse(text: &str) -> Option<Block> {
-        let mut block = Block::default();
+    pub(crate) fn parse(text: &str) -> Option<PublicAccessBlock> {
+        let mut block = PublicAccessBlock::default();
         for name in text.split(',').filter(|name| !name.is_empty()) {
             match name {
                 "BlockPublicAcls" => block.block_acls = true,

@@ -1,4 +1,4 @@
-//! Texts with wildcards and variables, as policies write them: `home/${aws:username}/*`.
+//! Policy strings with wildcards and variables, such as `home/${aws:username}/*`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,18 +11,18 @@ const CALL_STEPS: usize = 8;
 /// How many bytes a substring search covers in one step.
 const SEARCHED_BYTES_PER_STEP: usize = 4;
 
-/// A text that others are compared with.
+/// A parsed string of a policy, which values of a request are matched against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
-    glyphs: Vec<Glyph>,
+    tokens: Vec<Token>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Glyph {
+enum Token {
     Char(char),
     /// `?`: any one character.
     One,
-    /// `*`: any text, also none.
+    /// `*`: any text, including none.
     Any,
     /// Boxed, so that the other glyphs stay small.
     Variable(Box<Variable>),
@@ -36,55 +36,55 @@ struct Variable {
     default: Option<String>,
 }
 
-/// What is special in a pattern besides its variables.
+/// Whether a pattern has wildcards. Variables are always recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wildcards {
-    /// `*` and `?`.
+    /// `*` and `?` are wildcards.
     Yes,
-    /// Nothing.
+    /// `*` and `?` are literal characters.
     No,
 }
 
-/// Whether `a` is `A`.
+/// Whether matching is case-sensitive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Case {
-    Counts,
+    Sensitive,
     Ignored,
 }
 
 impl Pattern {
     pub(super) fn parse(text: &str, wildcards: Wildcards) -> Result<Pattern, String> {
-        let mut glyphs = Vec::new();
+        let mut tokens = Vec::new();
         let mut rest = text;
         while let Some(char) = rest.chars().next() {
             if let Some(variable) = rest.strip_prefix("${") {
                 let (inside, after) = variable
                     .split_once('}')
                     .ok_or_else(|| format!("a variable in \"{text}\" has no closing brace"))?;
-                glyphs.push(Glyph::variable(inside)?);
+                tokens.push(Token::variable(inside)?);
                 rest = after;
                 continue;
             }
-            glyphs.push(match (char, wildcards) {
-                ('*', Wildcards::Yes) => Glyph::Any,
-                ('?', Wildcards::Yes) => Glyph::One,
-                (char, Wildcards::Yes | Wildcards::No) => Glyph::Char(char),
+            tokens.push(match (char, wildcards) {
+                ('*', Wildcards::Yes) => Token::Any,
+                ('?', Wildcards::Yes) => Token::One,
+                (char, Wildcards::Yes | Wildcards::No) => Token::Char(char),
             });
             rest = rest.get(char.len_utf8()..).unwrap_or_default();
         }
-        glyphs.shrink_to_fit();
-        Ok(Pattern { glyphs })
+        tokens.shrink_to_fit();
+        Ok(Pattern { tokens })
     }
 
-    /// Whether it stands for one text, whatever is asked.
+    /// Whether it is a literal string, without wildcards or variables.
     pub(super) fn is_fixed(&self) -> bool {
-        self.glyphs.iter().all(|glyph| matches!(glyph, Glyph::Char(_)))
+        self.tokens.iter().all(|token| matches!(token, Token::Char(_)))
     }
 
     fn variables(&self) -> impl Iterator<Item = &Variable> {
-        self.glyphs.iter().filter_map(|glyph| match glyph {
-            Glyph::Variable(variable) => Some(&**variable),
-            Glyph::Char(_) | Glyph::One | Glyph::Any => None,
+        self.tokens.iter().filter_map(|token| match token {
+            Token::Variable(variable) => Some(&**variable),
+            Token::Char(_) | Token::One | Token::Any => None,
         })
     }
 
@@ -101,109 +101,110 @@ impl Pattern {
 
     /// Whether `text` matches. A pattern with an undefined variable matches no text.
     pub(super) fn matches(&self, text: &str, case: Case, facts: &dyn Facts) -> bool {
-        if !facts.spend(self.glyphs.len() + 1) {
+        if !facts.spend(self.tokens.len() + 1) {
             return false;
         }
         if self.variables().next().is_none() {
-            return fits(&self.glyphs, text, case, facts);
+            return match_tokens(&self.tokens, text, case, facts);
         }
-        // The name of an access key and its id are both tried.
+        // Both the name and the ID of an access key are tried.
         let aliases = if self.keys().any(Key::has_aliases) { 2 } else { 1 };
         let mut resolved = (0..aliases).filter_map(|alias| self.resolve(alias, text.len(), facts));
-        resolved.any(|glyphs| fits(&glyphs, text, case, facts))
+        resolved.any(|tokens| match_tokens(&tokens, text, case, facts))
     }
 
     /// The pattern with values in place of its variables; `None` if one is undefined, or if it needs more than `max_chars`.
-    fn resolve(&self, alias: usize, max_chars: usize, facts: &dyn Facts) -> Option<Vec<Glyph>> {
+    fn resolve(&self, alias: usize, max_chars: usize, facts: &dyn Facts) -> Option<Vec<Token>> {
         // A pattern can repeat a long value many times.
         let mut left = max_chars;
-        let mut resolved = Vec::with_capacity(self.glyphs.len());
-        for glyph in &self.glyphs {
+        let mut resolved = Vec::with_capacity(self.tokens.len());
+        for token in &self.tokens {
             let before = resolved.len();
-            match glyph {
-                Glyph::Variable(variable) => {
+            match token {
+                Token::Variable(variable) => {
                     let values = facts.values(&variable.key);
                     // A slash in a name would let a key reach into the prefix of another key.
                     let is_usable =
                         |value: &&str| variable.key.source() != Some(Source::CallerName) || !value.contains('/');
                     let usable = values.iter().map(|value| &**value).filter(is_usable);
                     let value = usable.take(alias + 1).last().or(variable.default.as_deref())?;
-                    resolved.extend(value.chars().take(left + 1).map(Glyph::Char));
+                    resolved.extend(value.chars().take(left + 1).map(Token::Char));
                 }
-                Glyph::Any => {
-                    resolved.push(Glyph::Any);
+                Token::Any => {
+                    resolved.push(Token::Any);
                     continue;
                 }
-                Glyph::Char(_) | Glyph::One => resolved.push(glyph.clone()),
+                Token::Char(_) | Token::One => resolved.push(token.clone()),
             }
             left = left.checked_sub(resolved.len() - before)?;
         }
         facts.spend(CALL_STEPS + resolved.len()).then_some(resolved)
     }
 
-    /// Whether some request for exactly this text could fit.
+    /// Whether it could match `text`, for some values of its variables.
     pub(super) fn may_match(&self, text: &str) -> bool {
-        self.after(text).last().copied().unwrap_or(false)
+        self.reachable_positions(text).last().copied().unwrap_or(false)
     }
 
-    /// Whether some request for a text that begins like this, and goes on, could fit.
-    pub(super) fn may_match_behind(&self, start: &str) -> bool {
-        let places = self.after(start);
-        places.iter().rev().skip(1).any(|reached| *reached)
+    /// Whether it could match a text that starts with `start` and is longer, for some values of its variables.
+    pub(super) fn may_match_longer(&self, start: &str) -> bool {
+        let positions = self.reachable_positions(start);
+        positions.iter().rev().skip(1).any(|reached| *reached)
     }
 
     /// Whether it is certain to match either all or none of the texts that begin with `start`.
     pub(super) fn is_uniform_from(&self, start: &str) -> bool {
-        let is_open_ended = self.glyphs.last() == Some(&Glyph::Any) && self.variables().next().is_none();
+        let is_open_ended = self.tokens.last() == Some(&Token::Any) && self.variables().next().is_none();
         match self.may_match(start) {
             true => is_open_ended,
-            false => !self.may_match_behind(start),
+            false => !self.may_match_longer(start),
         }
     }
 
     /// Whether it is certain to match every text that `other` matches.
     pub(super) fn includes(&self, other: &Pattern) -> bool {
-        match self.glyphs.split_last() {
-            Some((Glyph::Any, start)) => other.glyphs.starts_with(start),
+        match self.tokens.split_last() {
+            Some((Token::Any, start)) => other.tokens.starts_with(start),
             Some(_) | None => self == other,
         }
     }
 
-    /// The places in the pattern that can be reached with a text; the last one is its end.
-    fn after(&self, text: &str) -> Vec<bool> {
-        let mut places = vec![false; self.glyphs.len() + 1];
-        if let Some(first) = places.first_mut() {
+    /// For each position in the pattern, whether it is reachable after consuming `text`. The last position is the
+    /// pattern's end.
+    fn reachable_positions(&self, text: &str) -> Vec<bool> {
+        let mut positions = vec![false; self.tokens.len() + 1];
+        if let Some(first) = positions.first_mut() {
             *first = true;
         }
-        self.pass_over_nothing(&mut places);
+        self.skip_empty_matches(&mut positions);
         for char in text.chars() {
-            let mut next = vec![false; places.len()];
-            for (place, glyph) in self.glyphs.iter().enumerate() {
-                if !places.get(place).copied().unwrap_or(false) {
+            let mut next = vec![false; positions.len()];
+            for (position, token) in self.tokens.iter().enumerate() {
+                if !positions.get(position).copied().unwrap_or(false) {
                     continue;
                 }
-                let reached = match glyph {
-                    Glyph::Any | Glyph::Variable(..) => place,
-                    Glyph::One => place + 1,
-                    Glyph::Char(wanted) if *wanted == char => place + 1,
-                    Glyph::Char(_) => continue,
+                let reached = match token {
+                    Token::Any | Token::Variable(..) => position,
+                    Token::One => position + 1,
+                    Token::Char(expected) if *expected == char => position + 1,
+                    Token::Char(_) => continue,
                 };
                 if let Some(reached) = next.get_mut(reached) {
                     *reached = true;
                 }
             }
-            self.pass_over_nothing(&mut next);
-            places = next;
+            self.skip_empty_matches(&mut next);
+            positions = next;
         }
-        places
+        positions
     }
 
-    fn pass_over_nothing(&self, places: &mut [bool]) {
-        for (place, glyph) in self.glyphs.iter().enumerate() {
-            let is_free = matches!(glyph, Glyph::Any | Glyph::Variable(..));
+    fn skip_empty_matches(&self, positions: &mut [bool]) {
+        for (position, token) in self.tokens.iter().enumerate() {
+            let is_free = matches!(token, Token::Any | Token::Variable(..));
             if is_free
-                && places.get(place).copied().unwrap_or(false)
-                && let Some(next) = places.get_mut(place + 1)
+                && positions.get(position).copied().unwrap_or(false)
+                && let Some(next) = positions.get_mut(position + 1)
             {
                 *next = true;
             }
@@ -211,11 +212,11 @@ impl Pattern {
     }
 }
 
-impl Glyph {
-    /// `aws:username`, or `aws:username, 'nobody'`; or a character that would be special otherwise.
-    fn variable(inside: &str) -> Result<Glyph, String> {
+impl Token {
+    /// Parses the content of `${…}`: `aws:username`, `aws:username, 'default'`, or an escaped special character.
+    fn variable(inside: &str) -> Result<Token, String> {
         if let "*" | "?" | "$" = inside {
-            return Ok(Glyph::Char(inside.chars().next().unwrap_or('$')));
+            return Ok(Token::Char(inside.chars().next().unwrap_or('$')));
         }
         let (name, default) = match inside.split_once(',') {
             None => (inside, None),
@@ -227,53 +228,53 @@ impl Glyph {
                 (name, Some(text.to_owned()))
             }
         };
-        let key = Key::parse(name.trim()).map_err(|why| format!("the variable ${{{inside}}}: {why}"))?;
+        let key = Key::parse(name.trim()).map_err(|reason| format!("the variable ${{{inside}}}: {reason}"))?;
         if key.has_many() {
             return Err(format!(
                 "${{{inside}}} has multiple values and cannot be used as a variable"
             ));
         }
-        Ok(Glyph::Variable(Box::new(Variable { key, default })))
+        Ok(Token::Variable(Box::new(Variable { key, default })))
     }
 
-    fn fits(&self, char: char, case: Case) -> bool {
+    fn matches_char(&self, char: char, case: Case) -> bool {
         match self {
-            Glyph::Char(wanted) => case.fold(*wanted) == char,
-            Glyph::One => true,
-            Glyph::Any | Glyph::Variable(..) => false,
+            Token::Char(expected) => case.fold(*expected) == char,
+            Token::One => true,
+            Token::Any | Token::Variable(..) => false,
         }
     }
 }
 
 impl Case {
-    /// The same character for all that count as the same.
+    /// Maps all characters that compare as equal to the same character.
     fn fold(self, char: char) -> char {
         let mut lower = char.to_lowercase();
         match (self, lower.next(), lower.next()) {
             (Case::Ignored, Some(lower), None) => lower,
-            (Case::Ignored | Case::Counts, _, _) => char,
+            (Case::Ignored | Case::Sensitive, _, _) => char,
         }
     }
 }
 
-/// Looks for the pieces between the `*` one after the other. Time grows with both lengths, and with their product, a word at a
-/// time, only for pieces that have a `?`.
-fn fits(pattern: &[Glyph], text: &str, case: Case, facts: &dyn Facts) -> bool {
+/// Matches the segments between the `*` wildcards from left to right. The time is linear in both lengths, except that a
+/// segment with a `?` takes the product of the lengths divided by the word size.
+fn match_tokens(pattern: &[Token], text: &str, case: Case, facts: &dyn Facts) -> bool {
     let text: Cow<'_, str> = match case {
-        Case::Counts => text.into(),
+        Case::Sensitive => text.into(),
         Case::Ignored if facts.spend(CALL_STEPS * text.len()) => text.chars().map(|char| case.fold(char)).collect(),
         Case::Ignored => return false,
     };
-    let mut pieces = pattern.split(|glyph| *glyph == Glyph::Any);
-    let Some(mut rest) = pieces.next().and_then(|first| behind(first, &text, case)) else {
+    let mut segments = pattern.split(|token| *token == Token::Any);
+    let Some(mut rest) = segments.next().and_then(|first| strip_segment(first, &text, case)) else {
         return false;
     };
-    let Some(last) = pieces.next_back() else {
+    let Some(last) = segments.next_back() else {
         return rest.is_empty();
     };
-    for piece in pieces {
-        match search(piece, rest, case, facts) {
-            Some(behind) => rest = behind,
+    for segment in segments {
+        match search(segment, rest, case, facts) {
+            Some(remainder) => rest = remainder,
             None => return false,
         }
     }
@@ -281,61 +282,62 @@ fn fits(pattern: &[Glyph], text: &str, case: Case, facts: &dyn Facts) -> bool {
         None => return true,
         Some(others) => rest.char_indices().rev().nth(others),
     };
-    let end = end.and_then(|(place, _)| rest.get(place..));
-    end.is_some_and(|end| behind(last, end, case).is_some())
+    let end = end.and_then(|(position, _)| rest.get(position..));
+    end.is_some_and(|end| strip_segment(last, end, case).is_some())
 }
 
-/// What follows a piece with which the text begins.
-fn behind<'t>(piece: &[Glyph], text: &'t str, case: Case) -> Option<&'t str> {
+/// The rest of `text`, if it starts with a match of `segment`.
+fn strip_segment<'t>(segment: &[Token], text: &'t str, case: Case) -> Option<&'t str> {
     let mut chars = text.chars();
-    let fits = |glyph: &Glyph| chars.next().is_some_and(|char| glyph.fits(char, case));
-    piece.iter().all(fits).then_some(chars.as_str())
+    let is_match = |token: &Token| chars.next().is_some_and(|char| token.matches_char(char, case));
+    segment.iter().all(is_match).then_some(chars.as_str())
 }
 
-/// What follows the first place where a piece fits.
-fn search<'t>(piece: &[Glyph], text: &'t str, case: Case, facts: &dyn Facts) -> Option<&'t str> {
-    let plain = piece.iter().map(|glyph| match glyph {
-        Glyph::Char(char) => Some(case.fold(*char)),
-        Glyph::One | Glyph::Any | Glyph::Variable(..) => None,
+/// The rest of `text` after the first match of `segment`.
+fn search<'t>(segment: &[Token], text: &'t str, case: Case, facts: &dyn Facts) -> Option<&'t str> {
+    let plain = segment.iter().map(|token| match token {
+        Token::Char(char) => Some(case.fold(*char)),
+        Token::One | Token::Any | Token::Variable(..) => None,
     });
     let Some(plain) = plain.collect::<Option<String>>() else {
-        return search_by_bits(piece, text, case, facts);
+        return search_by_bits(segment, text, case, facts);
     };
-    let behind = text.split_once(&plain).map(|(_, behind)| behind);
-    let searched = text.len() - behind.map_or(0, str::len);
+    let remainder = text.split_once(&plain).map(|(_, remainder)| remainder);
+    let searched = text.len() - remainder.map_or(0, str::len);
     let is_affordable = facts.spend(CALL_STEPS + plain.len() + searched / SEARCHED_BYTES_PER_STEP);
-    behind.filter(|_| is_affordable)
+    remainder.filter(|_| is_affordable)
 }
 
-/// [`search`] for pieces with a `?`. Each bit says of a beginning of the piece whether the text read so far ends with it.
-fn search_by_bits<'t>(piece: &[Glyph], text: &'t str, case: Case, facts: &dyn Facts) -> Option<&'t str> {
-    let fitting = |char: char| -> Vec<u64> {
-        facts.spend(CALL_STEPS + piece.len());
-        let word = |glyphs: &[Glyph]| {
-            let bits = glyphs.iter().rev();
-            bits.fold(0, |word, glyph| word << 1 | u64::from(glyph.fits(char, case)))
+/// [`search`] for a segment with a `?`, using the Shift-And algorithm. Each bit records whether the text read so far
+/// ends with the corresponding prefix of the segment.
+fn search_by_bits<'t>(segment: &[Token], text: &'t str, case: Case, facts: &dyn Facts) -> Option<&'t str> {
+    let mask_for = |char: char| -> Vec<u64> {
+        facts.spend(CALL_STEPS + segment.len());
+        let word = |tokens: &[Token]| {
+            let bits = tokens.iter().rev();
+            bits.fold(0, |word, token| word << 1 | u64::from(token.matches_char(char, case)))
         };
-        piece.chunks(WORD_BITS).map(word).collect()
+        segment.chunks(WORD_BITS).map(word).collect()
     };
-    let whole = 1 << (piece.len().checked_sub(1)? % WORD_BITS);
-    let mut reached = vec![0; piece.len().div_ceil(WORD_BITS)];
-    let mut known = BTreeMap::new();
+    let last_bit = 1 << (segment.len().checked_sub(1)? % WORD_BITS);
+    let mut reached = vec![0; segment.len().div_ceil(WORD_BITS)];
+    let mut masks = BTreeMap::new();
     let mut chars = text.chars();
     while let Some(char) = chars.next() {
         if !facts.spend(CALL_STEPS + reached.len()) {
             return None;
         }
-        // Every place of the text can be the first.
+        // A match can start at any position of the text.
         let mut carried = 1;
-        for (word, fits) in reached
+        for (word, mask) in reached
             .iter_mut()
-            .zip(known.entry(char).or_insert_with(|| fitting(char)))
+            .zip(masks.entry(char).or_insert_with(|| mask_for(char)))
         {
             let next = *word >> (WORD_BITS - 1);
-            *word = (*word << 1 | carried) & *fits;
+            *word = (*word << 1 | carried) & *mask;
             carried = next;
         }
-        if reached.last().is_some_and(|word| word & whole != 0) {
+        if reached.last().is_some_and(|word| word & last_bit != 0) {
             return Some(chars.as_str());
         }
     }
@@ -346,84 +348,84 @@ fn search_by_bits<'t>(piece: &[Glyph], text: &'t str, case: Case, facts: &dyn Fa
 mod tests {
     use proptest::prelude::{prop_assert_eq, proptest};
 
-    use super::super::facts::tests::Said;
+    use super::super::facts::tests::TestFacts;
     use super::*;
 
     fn matches(pattern: &str, text: &str) -> bool {
         let pattern = Pattern::parse(pattern, Wildcards::Yes).unwrap();
-        pattern.matches(text, Case::Counts, &Said::default())
+        pattern.matches(text, Case::Sensitive, &TestFacts::default())
     }
 
-    /// The same by definition, in exponential time.
-    fn by_definition(pattern: &[char], text: &[char]) -> bool {
+    /// A reference implementation, which takes exponential time.
+    fn reference_matches(pattern: &[char], text: &[char]) -> bool {
         match (pattern, text) {
             ([], []) => true,
-            (['*', rest @ ..], _) => (0..=text.len()).any(|cut| by_definition(rest, &text[cut..])),
-            (['?', rest @ ..], [_, after @ ..]) => by_definition(rest, after),
-            ([one, rest @ ..], [other, after @ ..]) => one == other && by_definition(rest, after),
+            (['*', rest @ ..], _) => (0..=text.len()).any(|cut| reference_matches(rest, &text[cut..])),
+            (['?', rest @ ..], [_, after @ ..]) => reference_matches(rest, after),
+            ([one, rest @ ..], [other, after @ ..]) => one == other && reference_matches(rest, after),
             ([], [_, ..]) | ([_, ..], []) => false,
         }
     }
 
     proptest! {
         #[test]
-        fn wildcards_do_what_their_definition_says(pattern in "[ab*?]{0,8}", text in "[ab]{0,8}", cut in 0..8_usize) {
-            let expected = by_definition(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
+        fn matching_agrees_with_the_reference(pattern in "[ab*?]{0,8}", text in "[ab]{0,8}", cut in 0..8_usize) {
+            let expected = reference_matches(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
             prop_assert_eq!(matches(&pattern, &text), expected);
             let parsed = Pattern::parse(&pattern, Wildcards::Yes).unwrap();
             prop_assert_eq!(parsed.may_match(&text), expected);
             if expected && cut < text.len() {
-                prop_assert_eq!(parsed.may_match_behind(&text[..cut]), true);
+                prop_assert_eq!(parsed.may_match_longer(&text[..cut]), true);
             }
         }
     }
 
     #[test]
-    fn long_patterns_take_no_time() {
+    fn long_patterns_match_quickly() {
         let text = "a".repeat(1024);
         assert!(!matches(&format!("{}b", "*a".repeat(1000)), &text));
-        let (piece, text) = ("a".repeat(200_000), "a".repeat(400_000));
-        assert!(!matches(&format!("*{piece}b*"), &text));
-        let (piece, text) = ("a".repeat(4_000), "a".repeat(8_000));
-        assert!(!matches(&format!("*?{piece}b*"), &text));
-        assert!(matches(&format!("*?{piece}b?*"), &format!("{text}bc")));
-        assert!(!matches(&format!("*?{piece}b?*"), &format!("{text}b")));
+        let (segment, text) = ("a".repeat(200_000), "a".repeat(400_000));
+        assert!(!matches(&format!("*{segment}b*"), &text));
+        let (segment, text) = ("a".repeat(4_000), "a".repeat(8_000));
+        assert!(!matches(&format!("*?{segment}b*"), &text));
+        assert!(matches(&format!("*?{segment}b?*"), &format!("{text}bc")));
+        assert!(!matches(&format!("*?{segment}b?*"), &format!("{text}b")));
     }
 
     #[test]
     fn a_long_value_is_not_repeated_beyond_the_text() {
         let agent = "a".repeat(100_000);
-        let facts = Said::of(&[("aws:UserAgent", &[agent.as_str()])]);
+        let facts = TestFacts::of(&[("aws:UserAgent", &[agent.as_str()])]);
         let pattern = Pattern::parse(&"${aws:UserAgent}".repeat(100_000), Wildcards::Yes).unwrap();
-        assert!(!pattern.matches("aaa", Case::Counts, &facts));
+        assert!(!pattern.matches("aaa", Case::Sensitive, &facts));
         let pattern = Pattern::parse("*${aws:UserAgent}*?", Wildcards::Yes).unwrap();
-        assert!(!pattern.matches(&agent, Case::Counts, &facts));
-        assert!(pattern.matches(&format!("{agent}b"), Case::Counts, &facts));
+        assert!(!pattern.matches(&agent, Case::Sensitive, &facts));
+        assert!(pattern.matches(&format!("{agent}b"), Case::Sensitive, &facts));
     }
 
     #[test]
-    fn variables_say_what_the_request_says() {
+    fn variables_are_replaced_by_literal_request_values() {
         let matches = |pattern: &str, text: &str, user: Option<&str>| {
-            let facts = Said::of(&[("aws:username", user.as_slice())]);
+            let facts = TestFacts::of(&[("aws:username", user.as_slice())]);
             let pattern = Pattern::parse(pattern, Wildcards::Yes).unwrap();
-            pattern.matches(text, Case::Counts, &facts)
+            pattern.matches(text, Case::Sensitive, &facts)
         };
         assert!(matches("home/${aws:username}/*", "home/anna/x", Some("anna")));
         assert!(!matches("home/${aws:username}/*", "home/otto/x", Some("anna")));
         assert!(!matches("home/${aws:username}/*", "home//x", None));
         assert!(matches("home/${aws:username, 'all'}/*", "home/all/x", None));
-        // What a request says is never special.
+        // Wildcards in a request's values are literal.
         assert!(!matches("home/${aws:username}/*", "home/otto/x", Some("*")));
         assert!(!matches("home/${aws:username}/*", "home/anna/b/x", Some("anna/b")));
         assert!(matches("a${*}${?}${$}", "a*?$", None));
         assert!(!matches("a${*}", "abc", None));
-        for wrong in [
+        for invalid in [
             "${",
             "${aws:nothing}",
             "${aws:username, all}",
             "${s3:RequestObjectTagKeys}",
         ] {
-            assert!(Pattern::parse(wrong, Wildcards::Yes).is_err(), "{wrong}");
+            assert!(Pattern::parse(invalid, Wildcards::Yes).is_err(), "{invalid}");
         }
     }
 }

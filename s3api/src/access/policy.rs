@@ -1,7 +1,7 @@
-//! Policies of buckets, in the JSON of AWS: parsed when they are set, and then decided by.
+//! Bucket policies in the JSON format of AWS: parsing and evaluation.
 //!
-//! What is not understood is refused with its place and cause. A condition that was passed over would open a bucket, and a
-//! misspelt denial would deny nothing.
+//! Anything unsupported is rejected, with its location and the reason. Otherwise an ignored condition could open a
+//! bucket, and a misspelt `Deny` would deny nothing.
 
 mod parse;
 mod review;
@@ -16,33 +16,33 @@ use super::pattern::{Case, Pattern};
 use crate::bucket::{BucketName, Caller};
 use crate::tags::Tags;
 
-/// The longest policy.
+/// The maximum size of a policy document.
 pub(crate) const POLICY_MAX_BYTES: usize = 20 << 10;
 
-/// The versions of the language.
+/// The versions of the policy language.
 const VERSIONS: [&str; 2] = [VARIABLES_SINCE, "2008-10-17"];
 const VARIABLES_SINCE: &str = "2012-10-17";
 
-/// A policy that was understood.
+/// A parsed policy.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Policy {
     statements: Vec<Statement>,
 }
 
-/// Why a policy is refused: place and cause.
+/// The location of an error in a policy, and its reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Malformed(String);
+pub(crate) struct PolicyError(String);
 
 #[derive(Debug, Clone, PartialEq)]
 struct Statement {
-    /// Its `Sid`, or its place.
+    /// Its position and `Sid`, for errors and logs.
     label: String,
     effect: Effect,
-    principals: Listed<Principal>,
+    principals: Selection<Principal>,
     /// In alphabetical order, without `s3:`.
     actions: Vec<&'static str>,
-    resources: Listed<Pattern>,
+    resources: Selection<Pattern>,
     conditions: Vec<Condition>,
     needs: Needs,
     /// Whether it allows some anonymous request to read some object.
@@ -70,22 +70,22 @@ enum Effect {
     Deny,
 }
 
-/// What an element lists, or, as `NotPrincipal` and `NotResource` do, what it leaves out.
+/// The items that an element includes or, for `NotPrincipal` and `NotResource`, excludes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Listed<T> {
+struct Selection<T> {
     items: Vec<T>,
-    but: bool,
+    negated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Principal {
-    Everybody,
+    AllUsers,
     Key(String),
 }
 
-/// What is asked of a policy.
+/// The principal, action and resource that a policy is evaluated for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Deed<'d> {
+pub(crate) struct PolicyQuery<'d> {
     pub(crate) caller: &'d Caller,
     /// Without `s3:`.
     pub(crate) action: &'static str,
@@ -94,29 +94,31 @@ pub(crate) struct Deed<'d> {
     pub(crate) key: Option<&'d str>,
 }
 
-/// What a policy says of a request.
+/// The result of evaluating a policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Opinion<'p> {
-    /// A statement denies it, whatever others allow.
+pub(crate) enum PolicyDecision<'p> {
+    /// A statement denies the request, which overrides any that allow it.
     Denied(&'p str),
-    /// A statement allows it, and none denies it.
+    /// A statement allows the request, and none denies it.
     Allowed(&'p str),
-    /// No statement is about it.
-    Silent,
+    /// No statement applies to the request.
+    NotApplicable,
     /// The evaluation exceeded a limit, so a denial cannot be ruled out.
     LimitExceeded,
 }
 
 impl Policy {
-    /// Reads the policy of a bucket.
-    pub(crate) fn parse(text: &str, bucket: &BucketName) -> Result<Policy, Malformed> {
+    /// Parses the policy of a bucket.
+    pub(crate) fn parse(text: &str, bucket: &BucketName) -> Result<Policy, PolicyError> {
         if text.len() > POLICY_MAX_BYTES {
-            return Err(Malformed(format!("The policy is larger than {POLICY_MAX_BYTES} bytes")));
+            return Err(PolicyError(format!(
+                "The policy is larger than {POLICY_MAX_BYTES} bytes"
+            )));
         }
-        let policy = parse::policy(&Json::read(text).map_err(Malformed)?, bucket).map_err(Malformed)?;
+        let policy = parse::policy(&Json::read(text).map_err(PolicyError)?, bucket).map_err(PolicyError)?;
         if text.contains("${") && !text.contains(VARIABLES_SINCE) {
-            // Earlier versions take a variable for plain text, which nobody means.
-            return Err(Malformed(format!(
+            // Earlier language versions treat a variable as literal text, which is never intended.
+            return Err(PolicyError(format!(
                 "Version: policy variables require \"{VARIABLES_SINCE}\""
             )));
         }
@@ -124,16 +126,16 @@ impl Policy {
     }
 
     /// Rejects a new policy with a condition key that exists for none of the actions of its statement, as AWS does, or with a
-    /// doubtful number. A stored policy is not checked, and such a key is absent there.
-    pub(crate) fn check_conditions(&self) -> Result<(), Malformed> {
-        if let Some(problem) = self.doubtful_numbers().next() {
-            return Err(Malformed(problem));
+    /// ambiguous number. A stored policy is not checked, and such a key is absent there.
+    pub(crate) fn check_conditions(&self) -> Result<(), PolicyError> {
+        if let Some(problem) = self.ambiguous_numbers().next() {
+            return Err(PolicyError(problem));
         }
         for statement in &self.statements {
             for key in statement.conditions.iter().map(Condition::key) {
                 let protects_by_tag = statement.effect == Effect::Deny && matches!(key, Key::ExistingTag(_));
                 if !protects_by_tag && !statement.actions.iter().any(|action| key.exists_for(action)) {
-                    return Err(Malformed(format!(
+                    return Err(PolicyError(format!(
                         "{}: Condition: {key} does not apply to any action of the statement; it applies to s3:{}",
                         statement.label,
                         key.actions().join(", s3:")
@@ -144,26 +146,26 @@ impl Policy {
         Ok(())
     }
 
-    pub(crate) fn judge(&self, deed: &Deed<'_>, facts: &dyn Facts) -> Opinion<'_> {
-        let (meter, resource) = (Meter::new(facts), deed.resource());
-        let mut opinion = Opinion::Silent;
+    pub(crate) fn evaluate(&self, query: &PolicyQuery<'_>, facts: &dyn Facts) -> PolicyDecision<'_> {
+        let (meter, resource) = (Meter::new(facts), query.resource());
+        let mut decision = PolicyDecision::NotApplicable;
         for (index, statement) in self.statements.iter().enumerate() {
-            let settled = matches!(opinion, Opinion::Allowed(_)) && statement.effect == Effect::Allow;
-            let applies = !settled && statement.applies(index, deed, &resource, &meter);
+            let is_redundant = matches!(decision, PolicyDecision::Allowed(_)) && statement.effect == Effect::Allow;
+            let applies = !is_redundant && statement.applies(index, query, &resource, &meter);
             match statement.effect {
-                Effect::Deny | Effect::Allow if meter.is_exceeded() => return Opinion::LimitExceeded,
-                Effect::Deny if applies => return Opinion::Denied(&statement.label),
-                Effect::Allow if applies => opinion = Opinion::Allowed(&statement.label),
+                Effect::Deny | Effect::Allow if meter.is_exceeded() => return PolicyDecision::LimitExceeded,
+                Effect::Deny if applies => return PolicyDecision::Denied(&statement.label),
+                Effect::Allow if applies => decision = PolicyDecision::Allowed(&statement.label),
                 Effect::Deny | Effect::Allow => {}
             }
         }
-        opinion
+        decision
     }
 
     /// Whether a statement needs the fact that `need` selects: for this action, or for any.
     pub(crate) fn needs(&self, action: Option<&str>, need: fn(Needs) -> bool) -> bool {
         let mut needing = self.statements.iter().filter(|statement| need(statement.needs));
-        needing.any(|statement| action.is_none_or(|action| statement.is_about(action)))
+        needing.any(|statement| action.is_none_or(|action| statement.covers(action)))
     }
 
     /// Whether the caller is certain to get the same decision for all objects whose `BUCKET/KEY` begins with `start`.
@@ -171,7 +173,7 @@ impl Policy {
     pub(crate) fn is_uniform(&self, caller: &Caller, action: &str, start: &str, has_grant: bool) -> bool {
         let is_relevant = |statement: &&Statement| {
             (statement.effect == Effect::Deny || !has_grant)
-                && statement.is_about(action)
+                && statement.covers(action)
                 && statement.principals.has(|principal| principal.is(caller))
         };
         self.statements.iter().filter(is_relevant).all(|statement| {
@@ -182,14 +184,14 @@ impl Policy {
 
     /// Whether a statement covers this action.
     pub(crate) fn covers(&self, action: &str) -> bool {
-        self.statements.iter().any(|statement| statement.is_about(action))
+        self.statements.iter().any(|statement| statement.covers(action))
     }
 
     /// Whether a statement allows the caller this action on some resource, under some condition.
     pub(crate) fn may_allow(&self, caller: &Caller, action: &str) -> bool {
         self.statements.iter().any(|statement| {
             statement.effect == Effect::Allow
-                && statement.is_about(action)
+                && statement.covers(action)
                 && statement.principals.has(|principal| principal.is(caller))
         })
     }
@@ -209,7 +211,7 @@ impl Policy {
         self.statements.iter().any(|statement| {
             let in_resources = statement.resources.items.iter().flat_map(Pattern::keys);
             let mut keys = in_resources.chain(statement.conditions.iter().flat_map(Condition::keys));
-            (statement.is_about("GetObject") || statement.is_about("GetObjectVersion"))
+            (statement.covers("GetObject") || statement.covers("GetObjectVersion"))
                 && statement.principals.has(|principal| principal.is(&Caller::Anonymous))
                 && !keys.all(is_fixed_by_url)
         })
@@ -221,16 +223,17 @@ impl Policy {
         conditions.flat_map(Condition::source_buckets).collect()
     }
 
-    /// Whether it lets everybody in, by AWS's rules: it allows something to all, and not only from certain networks.
+    /// Whether it is public by the rules of AWS: it allows an action to all principals, without restricting it to
+    /// specific networks or keys.
     pub(crate) fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
             statement.effect == Effect::Allow
-                && statement.principals.items.contains(&Principal::Everybody)
+                && statement.principals.items.contains(&Principal::AllUsers)
                 && !statement.conditions.iter().any(Condition::is_narrow)
         })
     }
 
-    /// Puts the ids of access keys in place of their names.
+    /// Replaces the names of access keys with their IDs.
     pub(crate) fn resolve(&mut self, names: &Tags) {
         let principals = self.statements.iter_mut().flat_map(|one| &mut one.principals.items);
         for principal in principals {
@@ -246,31 +249,31 @@ impl Policy {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         let principals = self.statements.iter().flat_map(|statement| &statement.principals.items);
         principals.filter_map(|principal| match principal {
-            Principal::Everybody => None,
+            Principal::AllUsers => None,
             Principal::Key(key) => Some(key.as_str()),
         })
     }
 }
 
 impl Statement {
-    fn is_about(&self, action: &str) -> bool {
+    fn covers(&self, action: &str) -> bool {
         self.actions.binary_search(&action).is_ok()
     }
 
-    fn applies(&self, index: usize, deed: &Deed<'_>, resource: &str, meter: &Meter<'_>) -> bool {
-        if !self.is_about(deed.action) || !self.principals.has(|principal| principal.is(deed.caller)) {
+    fn applies(&self, index: usize, query: &PolicyQuery<'_>, resource: &str, meter: &Meter<'_>) -> bool {
+        if !self.covers(query.action) || !self.principals.has(|principal| principal.is(query.caller)) {
             return false;
         }
         // AWS defines no existing tags for writes and deletes, so they grant neither. A denial still sees them: policies that
         // protect tagged objects must not stop doing so.
-        let is_undefined = || !Key::ExistingTag(String::new()).exists_for(deed.action);
+        let is_undefined = || !Key::ExistingTag(String::new()).exists_for(query.action);
         meter.hide_existing_tags(self.needs.existing_tags && self.effect == Effect::Allow && is_undefined());
-        let holds = |(place, condition): (usize, &Condition)| match condition.varies_by_object {
+        let holds = |(position, condition): (usize, &Condition)| match condition.varies_by_object {
             true => condition.holds(meter),
-            false => meter.cached((deed.action, index, place), || condition.holds(meter)),
+            false => meter.cached((query.action, index, position), || condition.holds(meter)),
         };
         self.resources
-            .has(|pattern| pattern.matches(resource, Case::Counts, meter))
+            .has(|pattern| pattern.matches(resource, Case::Sensitive, meter))
             && self.conditions.iter().enumerate().all(holds)
     }
 }
@@ -287,23 +290,23 @@ impl Needs {
     }
 }
 
-impl<T> Listed<T> {
+impl<T> Selection<T> {
     fn has(&self, is: impl Fn(&T) -> bool) -> bool {
-        self.items.iter().any(is) != self.but
+        self.items.iter().any(is) != self.negated
     }
 }
 
 impl Principal {
     fn is(&self, caller: &Caller) -> bool {
         match (self, caller) {
-            (Principal::Everybody, _) => true,
+            (Principal::AllUsers, _) => true,
             (Principal::Key(key), Caller::Key(caller)) => key == caller.as_str(),
             (Principal::Key(_), Caller::Anonymous) => false,
         }
     }
 }
 
-impl Deed<'_> {
+impl PolicyQuery<'_> {
     /// `BUCKET` or `BUCKET/KEY`.
     fn resource(&self) -> String {
         match self.key {

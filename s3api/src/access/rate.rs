@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::body::ByteStream;
 use crate::bucket::{AccessKey, Caller, Credential};
-use crate::http::answer::{Answer, Content};
 use crate::http::connection::now;
-use crate::http::fault::{Code, Fault};
-use crate::http::intake::Intake;
-use crate::http::pacer::Pacer;
+use crate::http::error::{Code, S3Error};
+use crate::http::raw_body::RawBody;
+use crate::http::response::{Content, S3Response};
+use crate::http::throttle::Throttle;
 
 pub use crate::bucket::Rate;
 
@@ -34,7 +34,7 @@ const UPLOAD_MIN_BYTES_PER_S: u64 = 64 << 10;
 /// A download is sent in chunks of this fraction of a second, so that concurrent downloads take turns often.
 const CHUNKS_PER_S: u64 = 50;
 const CHUNK_MIN_BYTES: u64 = 1 << 10;
-/// How many keys are tracked. Beyond that, idle keys are forgotten.
+/// The number of tracked keys beyond which idle keys are evicted.
 const KEYS_MAX: usize = 10_000;
 const IDLE: Duration = Duration::from_secs(60);
 /// Requests and bytes are counted in billionths, because time is counted in nanoseconds.
@@ -45,7 +45,7 @@ const ONE: u128 = 1_000_000_000;
 pub struct Rates {
     /// For keys without their own limits.
     default: Rate,
-    used: Mutex<BTreeMap<AccessKey, Used>>,
+    usage: Mutex<BTreeMap<AccessKey, Usage>>,
 }
 
 /// An admitted request of a key with a limit on bytes.
@@ -58,11 +58,11 @@ pub(crate) struct Metered {
 
 /// The usage of a key that elapsed time has not yet paid off.
 #[derive(Debug)]
-struct Used {
+struct Usage {
     requests: u128,
     bytes: u128,
     at: Instant,
-    refused: u64,
+    rejected: u64,
 }
 
 impl Rates {
@@ -70,15 +70,15 @@ impl Rates {
     pub fn new(default: Rate) -> Rates {
         Rates {
             default,
-            used: Mutex::default(),
+            usage: Mutex::default(),
         }
     }
 
     /// How many requests of each key were rejected.
     pub fn refused(&self) -> Vec<(AccessKey, u64)> {
-        let used = self.used();
-        let refused = used.iter().filter(|(_, used)| used.refused > 0);
-        refused.map(|(key, used)| (key.clone(), used.refused)).collect()
+        let usage = self.usage();
+        let rejected = usage.iter().filter(|(_, usage)| usage.rejected > 0);
+        rejected.map(|(key, usage)| (key.clone(), usage.rejected)).collect()
     }
 
     /// Waits until a request is within the limits of its key, and paces its body. Rejects it if the wait would be long.
@@ -87,8 +87,8 @@ impl Rates {
         caller: &Caller,
         credential: Option<&Credential>,
         headers: &HeaderMap,
-        intake: &Intake,
-    ) -> Result<Option<Metered>, Fault> {
+        raw_body: &RawBody,
+    ) -> Result<Option<Metered>, S3Error> {
         let (Caller::Key(key), Some(credential)) = (caller, credential) else {
             return Ok(None);
         };
@@ -96,12 +96,12 @@ impl Rates {
         if rate.is_unset() {
             return Ok(None);
         }
-        let announced = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-        let announced = announced.and_then(|length| length.parse().ok());
-        let unpaced = announced.filter(|bytes| *bytes <= UNPACED_MAX_BYTES);
+        let declared = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
+        let declared = declared.and_then(|length| length.parse().ok());
+        let unpaced = declared.filter(|bytes| *bytes <= UNPACED_MAX_BYTES);
         let delay = self.reserve(key, rate, unpaced.unwrap_or(0), now()).map_err(|wait| {
             let wait_s = wait.as_nanos().div_ceil(ONE);
-            Fault::new(Code::SlowDown).header("retry-after", wait_s.to_string())
+            S3Error::new(Code::SlowDown).header("retry-after", wait_s.to_string())
         })?;
         if !delay.is_zero() {
             Box::pin(sleep(delay)).await;
@@ -112,71 +112,71 @@ impl Rates {
             rate,
         });
         if let Some(metered) = metered.as_ref().filter(|_| unpaced.is_none()) {
-            intake.pace(metered.clone().upload_pacer());
+            raw_body.set_throttle(metered.clone().upload_pacer());
         }
         Ok(metered)
     }
 
     /// Counts a request and returns its delay. If the wait is too long, returns it as an error and counts nothing.
     fn reserve(&self, key: &AccessKey, rate: Rate, bytes: u64, now: Instant) -> Result<Duration, Duration> {
-        self.update(key, rate, now, |used| {
-            let wait = excess(used.requests + ONE, rate.requests).max(excess(used.bytes, rate.bytes));
+        self.update(key, rate, now, |usage| {
+            let wait = excess(usage.requests + ONE, rate.requests).max(excess(usage.bytes, rate.bytes));
             if wait > DELAY_MAX {
-                used.refused += 1;
+                usage.rejected += 1;
                 return Err(wait);
             }
-            used.requests += ONE;
-            used.bytes += u128::from(bytes) * ONE;
+            usage.requests += ONE;
+            usage.bytes += u128::from(bytes) * ONE;
             Ok(wait)
         })
     }
 
-    fn update<T>(&self, key: &AccessKey, rate: Rate, now: Instant, change: impl FnOnce(&mut Used) -> T) -> T {
-        let mut all = self.used();
+    fn update<T>(&self, key: &AccessKey, rate: Rate, now: Instant, change: impl FnOnce(&mut Usage) -> T) -> T {
+        let mut all = self.usage();
         if all.len() >= KEYS_MAX && !all.contains_key(key) {
-            all.retain(|_, used| now.saturating_duration_since(used.at) < IDLE);
+            all.retain(|_, usage| now.saturating_duration_since(usage.at) < IDLE);
         }
-        let used = all.entry(key.clone()).or_insert(Used {
+        let usage = all.entry(key.clone()).or_insert(Usage {
             requests: 0,
             bytes: 0,
             at: now,
-            refused: 0,
+            rejected: 0,
         });
-        used.settle(rate, now);
-        change(used)
+        usage.decay(rate, now);
+        change(usage)
     }
 
-    fn used(&self) -> MutexGuard<'_, BTreeMap<AccessKey, Used>> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> MutexGuard<'_, BTreeMap<AccessKey, Usage>> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Metered {
     /// Counts the body of a response, and paces it if it is large.
-    pub(crate) fn pace(self, mut answer: Answer) -> Answer {
-        let length = answer.body_bytes();
-        match answer.content {
+    pub(crate) fn pace(self, mut response: S3Response) -> S3Response {
+        let length = response.body_bytes();
+        match response.content {
             Content::Stream(stream, _) if length > UNPACED_MAX_BYTES => {
-                answer.content = Content::Stream(self.paced(stream), length);
+                response.content = Content::Stream(self.paced(stream), length);
             }
-            Content::Chunked(stream) => answer.content = Content::Chunked(self.paced(stream)),
+            Content::Chunked(stream) => response.content = Content::Chunked(self.paced(stream)),
             Content::Stream(..) | Content::Short(_) => _ = self.charge(length),
-            Content::Empty | Content::Absent(_) | Content::Late(_) => {}
+            Content::Empty | Content::Absent(_) | Content::Delayed(_) => {}
         }
-        answer
+        response
     }
 
     /// Counts bytes, and returns how long the key must wait before it transfers more.
     fn charge(&self, bytes: u64) -> Duration {
-        self.rates.update(&self.key, self.rate, now(), |used| {
-            used.bytes += u128::from(bytes) * ONE;
-            excess(used.bytes, self.rate.bytes)
+        self.rates.update(&self.key, self.rate, now(), |usage| {
+            usage.bytes += u128::from(bytes) * ONE;
+            excess(usage.bytes, self.rate.bytes)
         })
     }
 
-    fn upload_pacer(self) -> Pacer {
+    fn upload_pacer(self) -> Throttle {
         let mut allowance = UPLOAD_DELAY_GRACE;
-        Pacer::new(move |bytes| {
+        Throttle::new(move |bytes| {
             allowance += Duration::from_micros(bytes * 1_000_000 / UPLOAD_MIN_BYTES_PER_S);
             let wait = self.charge(bytes).min(allowance).min(DELAY_MAX);
             allowance -= wait;
@@ -187,7 +187,7 @@ impl Metered {
     fn paced(self, mut stream: ByteStream) -> ByteStream {
         let chunk_bytes = (self.rate.bytes.unwrap_or(u64::MAX) / CHUNKS_PER_S).max(CHUNK_MIN_BYTES);
         let chunk_bytes = usize::try_from(chunk_bytes).unwrap_or(usize::MAX);
-        let mut pacer = Pacer::new(move |bytes| self.charge(bytes));
+        let mut pacer = Throttle::new(move |bytes| self.charge(bytes));
         let mut rest = Bytes::new();
         Box::pin(poll_fn(move |cx| {
             if rest.is_empty() {
@@ -204,12 +204,12 @@ impl Metered {
     }
 }
 
-impl Used {
+impl Usage {
     /// Subtracts what the elapsed time has paid off. Usage without a limit is not counted.
-    fn settle(&mut self, rate: Rate, now: Instant) {
+    fn decay(&mut self, rate: Rate, now: Instant) {
         let passed = now.saturating_duration_since(self.at).as_nanos();
         let left =
-            |used: u128, limit: Option<u64>| limit.map_or(0, |limit| used.saturating_sub(passed * u128::from(limit)));
+            |usage: u128, limit: Option<u64>| limit.map_or(0, |limit| usage.saturating_sub(passed * u128::from(limit)));
         self.requests = left(self.requests, rate.requests);
         self.bytes = left(self.bytes, rate.bytes);
         self.at = self.at.max(now);
@@ -217,8 +217,8 @@ impl Used {
 }
 
 /// How long it takes until the usage is down to one second's worth.
-fn excess(used: u128, limit: Option<u64>) -> Duration {
-    let nanos = limit.map_or(0, |limit| used.div_ceil(u128::from(limit)).saturating_sub(ONE));
+fn excess(usage: u128, limit: Option<u64>) -> Duration {
+    let nanos = limit.map_or(0, |limit| usage.div_ceil(u128::from(limit)).saturating_sub(ONE));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_for_a_key_counts_before_what_is_set_for_all() {
+    fn limits_of_a_key_override_the_defaults() {
         let own = Rate {
             requests: Some(0),
             bytes: None,
@@ -300,7 +300,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_uploads_and_downloads_share_the_limit() {
-        let (metered, began) = (metered(1 << 20), now());
+        let (metered, started) = (metered(1 << 20), now());
         let download = async |_| {
             let source = stream::iter((0..4).map(|byte| Ok(Bytes::from(vec![byte; 256 << 10]))));
             let chunks: Vec<Bytes> = metered
@@ -317,14 +317,17 @@ mod tests {
         let uploads = join_all((0..10).map(|_| upload(&metered, 16)));
         tokio::join!(uploads, join_all((0..10).map(download)));
         // 20 MiB, less the burst and the last chunks.
-        assert_eq!(now().duration_since(began).as_secs(), 18);
+        assert_eq!(now().duration_since(started).as_secs(), 18);
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_is_not_slowed_until_it_times_out() {
-        let (metered, began) = (metered(1000), now());
+        let (metered, started) = (metered(1000), now());
         upload(&metered, 100).await;
-        assert_eq!(now().duration_since(began).as_secs(), UPLOAD_DELAY_GRACE.as_secs() + 99);
+        assert_eq!(
+            now().duration_since(started).as_secs(),
+            UPLOAD_DELAY_GRACE.as_secs() + 99
+        );
         assert!(
             metered.charge(0) > Duration::from_secs(6000),
             "the excess is still counted"

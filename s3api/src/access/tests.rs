@@ -1,12 +1,12 @@
-//! The decision, by examples that AWS documents.
+//! Tests of access decisions, mostly with examples that AWS documents.
 
 mod limits;
 mod properties;
 
 use serde_json::{Value, json};
 
-use super::facts::tests::Said;
-use super::policy::{Deed, Policy};
+use super::facts::tests::TestFacts;
+use super::policy::{Policy, PolicyQuery};
 use super::*;
 use crate::bucket::{AccessKey, BucketId, BucketName, EVERYONE, Grant};
 use crate::object::Timestamp;
@@ -43,54 +43,61 @@ fn caller(name: &str) -> Caller {
     }
 }
 
-/// Asks as a request would: a second time if it depends on the object.
-fn ask(bucket: &BucketInfo, settings: &Settings, who: &str, what: &str, acl: Option<&str>, said: Facts<'_>) -> bool {
-    let (action, key) = what
+/// Decides as the server does: with a second evaluation if the verdict depends on the object.
+fn is_allowed(
+    bucket: &BucketInfo,
+    settings: &Settings,
+    caller_name: &str,
+    operation: &str,
+    acl: Option<&str>,
+    facts: Facts<'_>,
+) -> bool {
+    let (action, key) = operation
         .split_once(' ')
-        .map_or((what, None), |(action, key)| (action, Some(key)));
-    let action = actions::named(&format!("s3:{action}")).unwrap()[0].0;
-    let caller = caller(who);
-    let question = Question {
+        .map_or((operation, None), |(action, key)| (action, Some(key)));
+    let action = actions::expand(&format!("s3:{action}")).unwrap()[0].0;
+    let caller = caller(caller_name);
+    let request = AccessRequest {
         bucket,
         rules: settings.rules(bucket),
-        deed: Deed {
+        query: PolicyQuery {
             caller: &caller,
             action,
             bucket: &bucket.name,
             key,
         },
-        right: match action {
+        grant: match action {
             _ if action.starts_with("Get") || action.starts_with("List") => Action::Read,
             _ if key.is_some() => Action::Write,
             _ => Action::Administer,
         },
         subject: key.map_or(Subject::None, |_| Subject::Unknown),
     };
-    let facts = Said::of(said);
-    let verdict = match decide(&question, &facts) {
-        Verdict::Depends => {
+    let facts = TestFacts::of(facts);
+    let verdict = match decide(&request, &facts) {
+        Verdict::NeedsObject => {
             let subject = Subject::Object(acl);
-            decide(&Question { subject, ..question }, &facts)
+            decide(&AccessRequest { subject, ..request }, &facts)
         }
-        verdict @ (Verdict::Allowed | Verdict::Refused(_)) => verdict,
+        verdict @ (Verdict::Allowed | Verdict::Denied(_)) => verdict,
     };
-    assert_ne!(verdict, Verdict::Depends);
+    assert_ne!(verdict, Verdict::NeedsObject);
     verdict == Verdict::Allowed
 }
 
-fn asked(policy: &Value, who: &str, what: &str, said: Facts<'_>) -> bool {
+fn policy_allows(policy: &Value, caller_name: &str, operation: &str, facts: Facts<'_>) -> bool {
     let settings = settings(&[(Setting::Policy, &policy.to_string())]);
     assert!(
         matches!(settings.rules(&bucket(&[])).policy, PolicyRule::Known { .. }),
         "{policy}"
     );
-    ask(
+    is_allowed(
         &bucket(&[("writer", Access::ReadWrite)]),
         &settings,
-        who,
-        what,
+        caller_name,
+        operation,
         None,
-        said,
+        facts,
     )
 }
 
@@ -98,66 +105,72 @@ fn policy_of(statements: Value) -> Value {
     json!({"Version": "2012-10-17", "Id": "example", "Statement": statements})
 }
 
-/// Examples from "Bucket policy examples" and "Examples using condition keys" in the user guide of S3, each with requests that
-/// it lets through and requests that it does not. Everybody here has only what the policy gives, but for `writer`.
+/// Examples from "Bucket policy examples" and "Examples using condition keys" in the S3 user guide, each with allowed
+/// and denied requests. Apart from the owner, only `writer` has a grant.
 #[test]
-fn documented_examples_do_what_aws_says() {
+fn example_policies_behave_as_aws_documents() {
     const ALL: [&str; 2] = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"];
     let objects = ALL[1];
     let statement = |effect: &str, actions: Value, resource: Value, condition: Value| {
         json!({"Sid": "One", "Effect": effect, "Principal": "*", "Action": actions, "Resource": resource,
                "Condition": condition})
     };
-    // Everybody reads.
+    // Public reads.
     let public = policy_of(json!([statement(
         "Allow",
         json!(["s3:GetObject", "s3:GetObjectVersion"]),
         json!([objects]),
         json!({})
     )]));
-    assert!(asked(&public, "", "GetObject a", &[]));
-    assert!(!asked(&public, "", "PutObject a", &[]) && !asked(&public, "", "ListBucket", &[]));
+    assert!(policy_allows(&public, "", "GetObject a", &[]));
+    assert!(!policy_allows(&public, "", "PutObject a", &[]) && !policy_allows(&public, "", "ListBucket", &[]));
 
-    // Others may upload if the file becomes public.
+    // Other keys may upload an object if they make it public.
     let only_public = json!({"StringEquals": {"s3:x-amz-acl": ["public-read"]}});
     let uploads = json!({"Effect": "Allow", "Principal": {"AWS": ["arn:aws:iam::111122223333:root",
         "arn:aws:iam::444455556666:user/anna"]}, "Action": ["s3:PutObject", "s3:PutObjectAcl"], "Resource": objects,
         "Condition": only_public});
     let uploads = policy_of(uploads);
-    assert!(asked(
+    assert!(policy_allows(
         &uploads,
         "anna",
         "PutObject a",
         &[("s3:x-amz-acl", &["public-read"])]
     ));
-    assert!(asked(
+    assert!(policy_allows(
         &uploads,
         "111122223333",
         "PutObject a",
         &[("s3:x-amz-acl", &["public-read"])]
     ));
     assert!(
-        !asked(&uploads, "anna", "PutObject a", &[])
-            && !asked(&uploads, "otto", "PutObject a", &[("s3:x-amz-acl", &["public-read"])])
+        !policy_allows(&uploads, "anna", "PutObject a", &[])
+            && !policy_allows(&uploads, "otto", "PutObject a", &[("s3:x-amz-acl", &["public-read"])])
     );
 
-    // Only from certain networks, and only encrypted; this holds for the owner as well.
+    // Only from certain networks, and only over TLS. This also applies to the owner.
     let network = json!({"NotIpAddress": {"aws:SourceIp": ["192.0.2.0/24", "2001:DB8:1234:5678::/64"]}});
     let insecure = json!({"Bool": {"aws:SecureTransport": "false"}});
-    let fence = policy_of(json!([
+    let restricted = policy_of(json!([
         statement("Deny", json!("s3:*"), json!(ALL), network),
         statement("Deny", json!("s3:*"), json!(ALL), insecure)
     ]));
     let inside: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["true"])];
     let plain: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["false"])];
-    for who in ["owner", "writer"] {
-        assert!(asked(&fence, who, "GetObject a", inside));
-        assert!(!asked(&fence, who, "GetObject a", plain) && !asked(&fence, who, "GetObject a", &[]));
+    for caller_name in ["owner", "writer"] {
+        assert!(policy_allows(&restricted, caller_name, "GetObject a", inside));
+        assert!(
+            !policy_allows(&restricted, caller_name, "GetObject a", plain)
+                && !policy_allows(&restricted, caller_name, "GetObject a", &[])
+        );
     }
-    assert!(!asked(&fence, "anna", "GetObject a", inside));
-    assert!(asked(&fence, "owner", "PutBucketPolicy", &[]) && !asked(&fence, "writer", "PutBucketPolicy", inside));
+    assert!(!policy_allows(&restricted, "anna", "GetObject a", inside));
+    assert!(
+        policy_allows(&restricted, "owner", "PutBucketPolicy", &[])
+            && !policy_allows(&restricted, "writer", "PutBucketPolicy", inside)
+    );
 
-    // From some pages.
+    // Only with certain referrers.
     let pages = json!({"StringLike": {"aws:Referer": ["http://www.example.com/*", "http://example.com/*"]}});
     let pages = policy_of(json!([statement(
         "Allow",
@@ -165,15 +178,15 @@ fn documented_examples_do_what_aws_says() {
         json!(objects),
         pages
     )]));
-    assert!(asked(
+    assert!(policy_allows(
         &pages,
         "",
         "GetObject a",
         &[("aws:Referer", &["http://example.com/x"])]
     ));
-    assert!(!asked(&pages, "", "GetObject a", &[]));
+    assert!(!policy_allows(&pages, "", "GetObject a", &[]));
 
-    // A folder for each key.
+    // A home prefix for each key.
     let home = json!([
         {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "s3:ListBucket", "Resource": ALL[0],
          "Condition": {"StringLike": {"s3:prefix": ["of/${aws:username}/*"]}}},
@@ -181,10 +194,14 @@ fn documented_examples_do_what_aws_says() {
     ]);
     let home = policy_of(home);
     let anna: Facts<'_> = &[("aws:username", &["anna"]), ("s3:prefix", &["of/anna/"])];
-    assert!(asked(&home, "anna", "PutObject of/anna/x", anna) && asked(&home, "anna", "ListBucket", anna));
-    assert!(!asked(&home, "anna", "GetObject of/otto/x", anna) && !asked(&home, "", "GetObject of//x", &[]));
+    assert!(
+        policy_allows(&home, "anna", "PutObject of/anna/x", anna) && policy_allows(&home, "anna", "ListBucket", anna)
+    );
+    assert!(
+        !policy_allows(&home, "anna", "GetObject of/otto/x", anna) && !policy_allows(&home, "", "GetObject of//x", &[])
+    );
 
-    // Small pages.
+    // A limit on the page size.
     let pages = json!({"NumericLessThanEquals": {"s3:max-keys": "10"}});
     let pages = policy_of(json!([statement(
         "Allow",
@@ -192,19 +209,22 @@ fn documented_examples_do_what_aws_says() {
         json!(ALL[0]),
         pages
     )]));
-    assert!(asked(&pages, "", "ListBucket", &[("s3:max-keys", &["10"])]));
-    assert!(!asked(&pages, "", "ListBucket", &[("s3:max-keys", &["11"])]) && !asked(&pages, "", "ListBucket", &[]));
+    assert!(policy_allows(&pages, "", "ListBucket", &[("s3:max-keys", &["10"])]));
+    assert!(
+        !policy_allows(&pages, "", "ListBucket", &[("s3:max-keys", &["11"])])
+            && !policy_allows(&pages, "", "ListBucket", &[])
+    );
 
-    // By tags: of objects, and in requests.
+    // Conditions on existing tags and on request tags.
     let done = json!({"StringEquals": {"s3:ExistingObjectTag/status": "done"}});
     let done = policy_of(json!([statement("Allow", json!("s3:GetObject"), json!(objects), done)]));
-    assert!(asked(
+    assert!(policy_allows(
         &done,
         "",
         "GetObject a",
         &[("s3:ExistingObjectTag/status", &["done"])]
     ));
-    assert!(!asked(
+    assert!(!policy_allows(
         &done,
         "",
         "GetObject a",
@@ -217,20 +237,20 @@ fn documented_examples_do_what_aws_says() {
         json!(objects),
         tags
     )]));
-    assert!(asked(
+    assert!(policy_allows(
         &tags,
         "",
         "PutObjectTagging a",
         &[("s3:RequestObjectTagKeys", &["Owner"])]
     ));
-    assert!(!asked(
+    assert!(!policy_allows(
         &tags,
         "",
         "PutObjectTagging a",
         &[("s3:RequestObjectTagKeys", &["Owner", "Color"])]
     ));
 
-    // Objects are created, never replaced; parts are no objects yet.
+    // Objects may be created but never replaced. Uploading a part creates no object.
     let create = json!({"Null": {"s3:if-none-match": "true"}, "Bool": {"s3:ObjectCreationOperation": "true"}});
     let create = policy_of(json!([statement(
         "Deny",
@@ -239,30 +259,30 @@ fn documented_examples_do_what_aws_says() {
         create
     )]));
     let creation = ("s3:ObjectCreationOperation", ["true"].as_slice());
-    assert!(!asked(&create, "writer", "PutObject a", &[creation]));
-    assert!(asked(
+    assert!(!policy_allows(&create, "writer", "PutObject a", &[creation]));
+    assert!(policy_allows(
         &create,
         "writer",
         "PutObject a",
         &[creation, ("s3:if-none-match", &["*"])]
     ));
-    assert!(asked(
+    assert!(policy_allows(
         &create,
         "writer",
         "PutObject a",
         &[("s3:ObjectCreationOperation", &["false"])]
     ));
 
-    // Nobody but one key, and nothing but one folder.
+    // `NotPrincipal`, `NotAction` and `NotResource`: only one key, which may write only under one prefix.
     let one = json!([{"Effect": "Deny", "NotPrincipal": {"AWS": ["arn:aws:iam::444455556666:user/writer", "owner"]},
         "Action": "s3:*", "Resource": ALL}, {"Effect": "Deny", "Principal": "*", "NotAction": "s3:Get*", "NotResource": "arn:aws:s3:::bucket/in/*"}]);
     let one = policy_of(one);
-    assert!(asked(&one, "writer", "PutObject in/a", &[]) && asked(&one, "writer", "GetObject a", &[]));
-    assert!(!asked(&one, "writer", "PutObject a", &[]) && !asked(&one, "anna", "GetObject in/a", &[]));
+    assert!(policy_allows(&one, "writer", "PutObject in/a", &[]) && policy_allows(&one, "writer", "GetObject a", &[]));
+    assert!(!policy_allows(&one, "writer", "PutObject a", &[]) && !policy_allows(&one, "anna", "GetObject in/a", &[]));
 }
 
 #[test]
-fn what_is_not_understood_is_refused_with_place_and_cause() {
+fn invalid_policy_is_rejected_with_location_and_reason() {
     let name = BucketName::parse("bucket").unwrap();
     let with = |member: &str, value: Value| {
         let mut statement = json!({"Sid": "Mine", "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
@@ -322,10 +342,10 @@ fn what_is_not_understood_is_refused_with_place_and_cause() {
         ("[]".to_owned(), "object"),
     ];
     for (text, cause) in cases {
-        let refusal = Policy::parse(&text, &name).unwrap_err().to_string();
-        assert!(refusal.contains(cause), "{refusal}");
+        let message = Policy::parse(&text, &name).unwrap_err().to_string();
+        assert!(message.contains(cause), "{message}");
     }
-    // Patterns may reach further than the bucket.
+    // A pattern may also match resources outside the bucket.
     for resource in ["arn:aws:s3:::*", "arn:aws:s3:::b*/*", "arn:aws-cn:s3:::bucket/*", "*"] {
         assert!(
             Policy::parse(&with("Resource", json!(resource)), &name).is_ok(),
@@ -335,7 +355,7 @@ fn what_is_not_understood_is_refused_with_place_and_cause() {
 }
 
 #[test]
-fn public_is_what_aws_calls_public() {
+fn policy_is_public_by_the_rules_of_aws() {
     let is_public = |principal: Value, condition: Value| {
         let policy = policy_of(json!({"Effect": "Allow", "Principal": principal, "Action": "s3:*",
             "Resource": "arn:aws:s3:::bucket/*", "Condition": condition}));
@@ -355,7 +375,7 @@ fn public_is_what_aws_calls_public() {
 }
 
 #[test]
-fn the_public_access_block_takes_back_what_everybody_was_given() {
+fn public_access_block_revokes_public_access() {
     let read = policy_of(
         json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}),
     );
@@ -365,7 +385,8 @@ fn the_public_access_block_takes_back_what_everybody_was_given() {
     let open = bucket(&[(EVERYONE, Access::Read), ("guest", Access::Write)]);
     let closed = bucket(&[("guest", Access::Write)]);
     let cases = [
-        // Bucket, settings, who gets the object: anonymous, a key, a key with other rights; and whether it is public.
+        // The bucket; its settings; whether an anonymous caller, a key without a grant and a key with a write grant can
+        // read the object; whether the bucket is public.
         (&closed, settings(&[]), [false, false, false], false),
         (&closed, settings(&[policy]), [true, true, true], true),
         (
@@ -395,36 +416,40 @@ fn the_public_access_block_takes_back_what_everybody_was_given() {
         ),
     ];
     for (bucket, settings, expected, public) in &cases {
-        let found = ["", "other", "guest"].map(|who| ask(bucket, settings, who, "GetObject a", None, &[]));
+        let found = ["", "other", "guest"]
+            .map(|caller_name| is_allowed(bucket, settings, caller_name, "GetObject a", None, &[]));
         assert_eq!(
             (&found, is_public(bucket, settings)),
             (expected, *public),
             "{settings:?}"
         );
     }
-    let lists = |documents: &[(Setting, &str)]| {
+    let with_acls = |documents: &[(Setting, &str)]| {
         let settings = settings(documents);
-        let gets = ask(&closed, &settings, "", "GetObject a", Some("public-read"), &[]);
+        let gets = is_allowed(&closed, &settings, "", "GetObject a", Some("public-read"), &[]);
         (
             gets,
-            ask(&closed, &settings, "", "ListBucket", None, &[]),
+            is_allowed(&closed, &settings, "", "ListBucket", None, &[]),
             is_public(&closed, &settings),
         )
     };
-    assert_eq!(lists(&[acl]), (true, true, true));
-    assert_eq!(lists(&[]), (true, false, false));
-    assert_eq!(lists(&[acl, block("IgnorePublicAcls")]), (false, false, false));
+    assert_eq!(with_acls(&[acl]), (true, true, true));
+    assert_eq!(with_acls(&[]), (true, false, false));
+    assert_eq!(with_acls(&[acl, block("IgnorePublicAcls")]), (false, false, false));
     assert_eq!(
-        lists(&[acl, (Setting::Ownership, "BucketOwnerEnforced")]),
+        with_acls(&[acl, (Setting::Ownership, "BucketOwnerEnforced")]),
         (false, false, false)
     );
-    assert_eq!(lists(&[acl, (Setting::Ownership, "ObjectWriter")]), (true, true, true));
+    assert_eq!(
+        with_acls(&[acl, (Setting::Ownership, "ObjectWriter")]),
+        (true, true, true)
+    );
 }
 
 #[test]
-fn a_policy_of_a_later_version_lets_the_owner_in_alone() {
+fn policy_from_a_newer_release_allows_only_the_owner() {
     let settings = settings(&[(Setting::Policy, "{\"Version\": \"2030-01-01\"}")]);
     let bucket = bucket(&[("guest", Access::Full)]);
-    assert!(ask(&bucket, &settings, "owner", "GetObject a", None, &[]));
-    assert!(!ask(&bucket, &settings, "guest", "GetObject a", None, &[]));
+    assert!(is_allowed(&bucket, &settings, "owner", "GetObject a", None, &[]));
+    assert!(!is_allowed(&bucket, &settings, "guest", "GetObject a", None, &[]));
 }

@@ -1,9 +1,8 @@
-//! The `aws-chunked` coding: chunks with signatures, and trailers behind the last one.
+//! The `aws-chunked` encoding: optionally signed chunks, followed by trailers.
 //!
-//! [`Decoder`] is fed with what comes off the wire and gives the bytes back without copying them. It keeps nothing of a
-//! chunk but its running hash, so the size of a chunk does not matter. Bytes of a chunk are passed on before its signature
-//! is checked; that is safe because a wrong signature becomes an error before the end of the body, and a store keeps
-//! nothing of a body without an end.
+//! [`Decoder`] yields the payload without copying it. It keeps only the running hash of a chunk, so its memory does not
+//! depend on the chunk size. A chunk's bytes are passed on before its signature is verified. This is safe because a
+//! wrong signature causes an error before the end of the body, and a store commits only a body that ended cleanly.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -19,22 +18,24 @@ use super::{ChunkSigner, Trailer};
 use crate::body::ByteSource;
 use crate::error::BodyError;
 
-/// The longest line that announces a chunk: a length and a signature.
+/// The maximum length of a chunk header, which holds a size and a signature.
 const CHUNK_LINE_MAX_BYTES: usize = 1024;
-/// The most trailers, in bytes.
+/// The maximum total size of the trailers.
 const TRAILERS_MAX_BYTES: usize = 16 << 10;
 
-/// The name of the coding among those of `Content-Encoding`.
+/// The name of the encoding in `Content-Encoding`.
 const CODING: &str = "aws-chunked";
 
-/// Trailers by their names in lower case; filled when the body has ended.
+/// The trailers, by lower-case name. They are filled in when the body ends.
 pub(crate) type Trailers = Arc<Mutex<TrailerList>>;
 
 type TrailerList = Vec<(String, String)>;
 
-/// Whether the headers announce a body in this coding. Framing takes bytes, so two lengths tell it surely; where that of the body
-/// is missing, a length of what is decoded does. The name of the coding says nothing: some stores kept it with their objects,
-/// and who copies those sends it with plain bodies.
+/// Whether the headers declare an `aws-chunked` body.
+///
+/// Framing adds bytes, so the body is framed if its length differs from its decoded length, or if only the decoded
+/// length is given. `Content-Encoding` is not reliable: some stores saved `aws-chunked` with their objects, and tools
+/// that copy those objects send it with unframed bodies.
 pub(super) fn is_framed(headers: &HeaderMap) -> bool {
     let length = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
     let sent = length(CONTENT_LENGTH.as_str());
@@ -47,12 +48,12 @@ pub(super) fn is_framed(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Whether this is the name of the coding, as it stands in `Content-Encoding`.
+/// Whether an item of `Content-Encoding` is `aws-chunked`.
 pub(crate) fn is_coding(name: &str) -> bool {
     name.trim().eq_ignore_ascii_case(CODING)
 }
 
-/// Takes the coding off a body. The trailers can be read once the source has ended.
+/// Decodes an `aws-chunked` body. The trailers are available once the returned stream has ended.
 pub(crate) fn decode(source: ByteSource, signer: Option<ChunkSigner>, trailer: Trailer) -> (ByteSource, Trailers) {
     let trailers = Trailers::default();
     let decoder = Decoder::new(signer, trailer, Arc::clone(&trailers));
@@ -68,7 +69,7 @@ pub(crate) fn decode(source: ByteSource, signer: Option<ChunkSigner>, trailer: T
 
 struct Decoded {
     source: ByteSource,
-    /// Gone once the body has ended, well or badly.
+    /// `None` once the body has ended or failed.
     decoder: Option<Decoder>,
     ready: VecDeque<Bytes>,
 }
@@ -103,24 +104,24 @@ impl Stream for Decoded {
     }
 }
 
-/// Takes the coding off, piece by piece.
+/// An incremental `aws-chunked` decoder.
 pub(crate) struct Decoder {
     signer: Option<ChunkSigner>,
     trailer: Trailer,
     trailers: Trailers,
     state: State,
-    /// The part of a line, or of the trailers, that has come so far.
+    /// The incomplete line, or the trailers, received so far.
     line: Vec<u8>,
 }
 
 enum State {
-    /// Before or in the line that announces a chunk.
-    Announcement,
-    /// In the bytes of a chunk.
+    /// Reading a chunk header.
+    Header,
+    /// Reading the data of a chunk.
     Data { left: u64, signature: String, hash: Sha256 },
-    /// Before the line end behind the bytes of a chunk.
+    /// Reading the CRLF after the data of a chunk.
     LineEnd,
-    /// Behind the last chunk.
+    /// Reading the trailers after the last chunk.
     Trailers,
 }
 
@@ -130,18 +131,18 @@ impl Decoder {
             signer,
             trailer,
             trailers,
-            state: State::Announcement,
+            state: State::Header,
             line: Vec::new(),
         }
     }
 
-    /// Takes bytes off the wire and puts the bytes of the body into `out`.
+    /// Consumes encoded input and appends the decoded bytes to `out`.
     pub(crate) fn feed(&mut self, mut bytes: Bytes, out: &mut VecDeque<Bytes>) -> Result<(), BodyError> {
         while !bytes.is_empty() {
             match &mut self.state {
-                State::Announcement => {
+                State::Header => {
                     if let Some(line) = self.take_line(&mut bytes)? {
-                        self.announce(&line)?;
+                        self.start_chunk(&line)?;
                     }
                 }
                 State::Data { left, hash, .. } => {
@@ -159,7 +160,7 @@ impl Decoder {
                         if !line.is_empty() {
                             return Err(malformed("a chunk is longer than its declared size"));
                         }
-                        self.state = State::Announcement;
+                        self.state = State::Header;
                     }
                 }
                 State::Trailers => {
@@ -174,7 +175,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The rest of the current line, without its end, once it is complete.
+    /// Consumes input up to the end of the current line. Once the line is complete, returns it without its CRLF.
     fn take_line(&mut self, bytes: &mut Bytes) -> Result<Option<Vec<u8>>, BodyError> {
         let end = bytes.iter().position(|&byte| byte == b'\n');
         let taken = end.map_or(bytes.len(), |end| end + 1);
@@ -192,7 +193,7 @@ impl Decoder {
             .ok_or_else(|| malformed("a line does not end with CRLF"))
     }
 
-    fn announce(&mut self, line: &[u8]) -> Result<(), BodyError> {
+    fn start_chunk(&mut self, line: &[u8]) -> Result<(), BodyError> {
         let wrong = || malformed("a chunk header is invalid");
         let line = std::str::from_utf8(line).map_err(|_| wrong())?;
         let (len, extension) = line.split_once(';').unwrap_or((line, ""));
@@ -236,11 +237,11 @@ impl Decoder {
                     Err(BodyError::ChunkSignatureMismatch)
                 }
             }
-            (None, _) | (_, State::Announcement | State::LineEnd | State::Trailers) => Ok(()),
+            (None, _) | (_, State::Header | State::LineEnd | State::Trailers) => Ok(()),
         }
     }
 
-    /// The wire has ended: reads the trailers and checks that nothing is missing.
+    /// Parses the trailers at the end of the input, and checks that the body is complete.
     pub(crate) fn finish(mut self) -> Result<(), BodyError> {
         if !matches!(self.state, State::Trailers) {
             return Err(BodyError::Incomplete);
@@ -292,7 +293,7 @@ mod tests {
     use proptest::collection::vec as vectors;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
-    /// Decodes `wire`, cut into pieces of `step` bytes.
+    /// Decodes `wire`, fed in slices of `step` bytes.
     fn decode_in_steps(wire: &[u8], step: usize, trailer: Trailer) -> Result<(Vec<u8>, TrailerList), BodyError> {
         let trailers = Trailers::default();
         let mut decoder = Decoder::new(None, trailer, Arc::clone(&trailers));
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_and_trailers_come_apart_however_they_are_cut() {
+    fn chunks_and_trailers_decode_however_the_input_is_split() {
         let wire = b"5\r\nhello\r\nA;x=y\r\n, trellis!\r\n0\r\nX-Amz-Checksum-Crc32: AAAAAA==\r\n\r\n";
         for step in 1..=wire.len() {
             let (body, trailers) = decode_in_steps(wire, step, Trailer::Present).unwrap();
@@ -321,7 +322,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_body_comes_back_whole_or_not_at_all(
+        fn complete_body_round_trips_and_truncated_body_fails(
             chunks in vectors(vectors(any::<u8>(), 1..40), 0..6),
             trailer in "[!-~]{1,20}",
             step in 1..50_usize,
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_chunks_are_malformed() {
+    fn invalid_framing_is_rejected_as_malformed() {
         let long = vec![b'1'; 5000];
         let cases: [&[u8]; 11] = [
             b"\r\n",

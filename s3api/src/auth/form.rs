@@ -1,18 +1,18 @@
-//! Who signed a browser's form. The form says so in its fields, and what is signed is its policy.
+//! Authentication of browser POST forms. The credentials are form fields, and the signature covers the POST policy.
 
 use std::ops::RangeInclusive;
 
 use super::post_policy::Policy;
 use super::scheme::{ALGORITHM, split_credential};
 use super::signature::SigningKey;
-use super::{version_2, wrong_in};
+use super::{scope_problem, version_2};
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::http::clock::WallTime;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::form::Fields;
 use crate::object::PUT_MAX_BYTES;
 
-/// What makes a form a signed one, in the order in which S3 misses it, and the policy.
+/// The fields of a signed form, in the order in which S3 reports them as missing. The policy is last.
 const VERSION_2: [&str; 3] = ["AWSAccessKeyId", "Signature", "Policy"];
 const VERSION_4: [&str; 5] = [
     "X-Amz-Algorithm",
@@ -22,29 +22,29 @@ const VERSION_4: [&str; 5] = [
     "Policy",
 ];
 
-/// A checked form.
+/// The result of authenticating a form.
 pub(crate) struct SignedForm {
     pub(crate) caller: Caller,
     pub(crate) credential: Option<Credential>,
-    /// How large the file may be.
+    /// The allowed sizes of the file, in bytes.
     pub(crate) sizes: RangeInclusive<u64>,
 }
 
-/// The error for a field that a form must have.
-pub(crate) fn missing(name: &'static str) -> Fault {
+/// The error for a missing required field.
+pub(crate) fn missing(name: &'static str) -> S3Error {
     let text = format!(
         "Bucket POST must contain a field named '{name}'.  If it is specified, please check the order of the fields."
     );
-    Fault::argument(name, "", text)
+    S3Error::argument(name, "", text)
 }
 
-/// Checks a form by its fields, the bucket among them. `find` looks the key up.
-pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, Fault>>>(
+/// Verifies the signature and the policy of a form. `fields` must include the bucket. `find` looks up the access key.
+pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, S3Error>>>(
     fields: &Fields,
     region: &str,
     now: WallTime,
     find: impl FnOnce(AccessKey) -> F,
-) -> Result<SignedForm, Fault> {
+) -> Result<SignedForm, S3Error> {
     if fields.contains_key("x-amz-security-token") {
         return Err(Code::InvalidToken.into());
     }
@@ -52,14 +52,14 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
         (Some([algorithm, credential, date, signature, policy]), _) => {
             if algorithm != ALGORITHM {
                 let text = format!("X-Amz-Algorithm only supports \"{ALGORITHM}\"");
-                return Err(Fault::argument("X-Amz-Algorithm", algorithm, text));
+                return Err(S3Error::argument("X-Amz-Algorithm", algorithm, text));
             }
-            let wrong = |text: String| Fault::argument("X-Amz-Credential", credential, text);
+            let wrong = |text: String| S3Error::argument("X-Amz-Credential", credential, text);
             let malformed = "the Credential is mal-formed; expecting \"KEY/YYYYMMDD/REGION/s3/aws4_request\".";
             // Older versions of the AWS SDK for .NET end the credential with a slash.
             let trimmed = credential.strip_suffix('/').unwrap_or(credential);
             let (key, scope) = split_credential(trimmed).ok_or_else(|| wrong(malformed.to_owned()))?;
-            if let Some(text) = wrong_in(&scope, date, super::Service::S3, region) {
+            if let Some(text) = scope_problem(&scope, date, super::Service::S3, region) {
                 return Err(wrong(text));
             }
             (key, Some(scope), signature, policy)
@@ -74,14 +74,14 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
         }
     };
     let key = AccessKey(key);
-    let unknown = || Fault::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
+    let unknown = || S3Error::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
     let credential = find(key.clone()).await?.ok_or_else(unknown)?;
-    let fits = match scope {
+    let is_valid = match scope {
         Some(scope) => SigningKey::derive(&credential.secret, &scope).matches(policy.as_bytes(), signature),
-        None => version_2::fits(signature, policy, &credential.secret),
+        None => version_2::is_valid_signature(signature, policy, &credential.secret),
     };
-    if !fits {
-        return Err(Fault::new(Code::SignatureDoesNotMatch)
+    if !is_valid {
+        return Err(S3Error::new(Code::SignatureDoesNotMatch)
             .field("AWSAccessKeyId", key.as_str())
             .field("StringToSign", policy)
             .field("SignatureProvided", signature));
@@ -94,8 +94,9 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, F
     })
 }
 
-/// These fields, of which the last is the policy; nothing if the form has none of the others.
-fn all<'f, const N: usize>(fields: &'f Fields, names: [&'static str; N]) -> Result<Option<[&'f str; N]>, Fault> {
+/// Returns the values of all the named fields, of which the last is the policy. Returns `None` if the form has none of
+/// the other fields, and an error if it has only some.
+fn all<'f, const N: usize>(fields: &'f Fields, names: [&'static str; N]) -> Result<Option<[&'f str; N]>, S3Error> {
     let field = |name: &str| fields.get(&name.to_lowercase()).map(String::as_str);
     if names.iter().take(N - 1).all(|name| field(name).is_none()) {
         return Ok(None);

@@ -1,22 +1,22 @@
-//! What the signer of a browser's form allows: a POST policy.
+//! POST policies, with which the signer of a browser form restricts its use.
 //!
-//! Every field of the form must be named by a condition, but for those that hold the policy and its signature, so that who
-//! fills in the form cannot ask for more than its signer meant.
+//! Every form field, except the policy and its signature, must appear in a condition. The user of a form therefore
+//! cannot request more than its signer intended.
 
 use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
 use crate::http::clock::{self, WallTime};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::form::Fields;
 
 /// Fields that need no condition.
-const FREE: [&str; 5] = ["awsaccesskeyid", "file", "policy", "signature", "x-amz-signature"];
-/// How names of further such fields begin. A checksum, which the signer cannot know, only demands more of the file.
-const FREE_STARTS: [&str; 2] = ["x-amz-checksum-", "x-ignore-"];
+const EXEMPT_FIELDS: [&str; 5] = ["awsaccesskeyid", "file", "policy", "signature", "x-amz-signature"];
+/// Prefixes of other fields that need no condition. The signer cannot know a checksum, and it only adds verification.
+const EXEMPT_PREFIXES: [&str; 2] = ["x-amz-checksum-", "x-ignore-"];
 
-/// A policy.
+/// A parsed POST policy.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     expiration: WallTime,
@@ -25,14 +25,14 @@ pub(crate) struct Policy {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Condition {
-    test: Test,
-    /// As a refusal shows it.
+    test: Predicate,
+    /// The condition as error messages show it.
     text: String,
 }
 
-/// Names are in lower case.
+/// The predicate of a condition. Field names are in lower case.
 #[derive(Debug, PartialEq, Eq)]
-enum Test {
+enum Predicate {
     Is {
         name: String,
         value: String,
@@ -42,12 +42,12 @@ enum Test {
         start: String,
     },
     Length(RangeInclusive<u64>),
-    /// It is none that can hold.
+    /// A condition that no form can satisfy.
     Never,
 }
 
-fn invalid(text: impl std::fmt::Display) -> Fault {
-    Fault::with(Code::InvalidPolicyDocument, format!("Invalid Policy: {text}"))
+fn invalid(text: impl std::fmt::Display) -> S3Error {
+    S3Error::with(Code::InvalidPolicyDocument, format!("Invalid Policy: {text}"))
 }
 
 /// Converts the JSON dialect of POST policies to standard JSON. The AWS documentation defines the escapes `\$` and `\v`, and
@@ -77,8 +77,8 @@ fn is_trailing_comma(before: &[u8], after: &[u8]) -> bool {
 }
 
 impl Policy {
-    /// Reads the field `policy`: JSON in Base64.
-    pub(crate) fn read(text: &str) -> Result<Policy, Fault> {
+    /// Parses the `policy` field, which is Base64-encoded JSON.
+    pub(crate) fn read(text: &str) -> Result<Policy, S3Error> {
         // MIME encoders break Base64 into lines.
         let json =
             base64_simd::forgiving_decode_to_vec(text.as_bytes()).map_err(|_| invalid("invalid Base64 encoding."))?;
@@ -109,22 +109,23 @@ impl Policy {
         })
     }
 
-    /// How large the file may be, if the form is allowed at all. The bucket counts as one of the fields.
-    pub(crate) fn check(&self, fields: &Fields, now: WallTime) -> Result<RangeInclusive<u64>, Fault> {
-        let denied = |text: String| Fault::with(Code::AccessDenied, format!("Invalid according to Policy: {text}"));
+    /// Checks a form against the policy, and returns the allowed file sizes. `fields` must include the bucket.
+    pub(crate) fn check(&self, fields: &Fields, now: WallTime) -> Result<RangeInclusive<u64>, S3Error> {
+        let denied = |text: String| S3Error::with(Code::AccessDenied, format!("Invalid according to Policy: {text}"));
         if now > self.expiration {
             return Err(denied("Policy expired.".to_owned()));
         }
         if let Some(condition) = self.conditions.iter().find(|condition| !condition.test.holds(fields)) {
             return Err(denied(format!("Policy Condition failed: {}", condition.text)));
         }
-        let is_free = |name: &str| FREE.contains(&name) || FREE_STARTS.iter().any(|start| name.starts_with(start));
+        let is_exempt =
+            |name: &str| EXEMPT_FIELDS.contains(&name) || EXEMPT_PREFIXES.iter().any(|start| name.starts_with(start));
         let is_named = |name: &str| {
             self.conditions
                 .iter()
                 .any(|condition| condition.test.name() == Some(name))
         };
-        if let Some(name) = fields.keys().find(|name| !is_free(name) && !is_named(name)) {
+        if let Some(name) = fields.keys().find(|name| !is_exempt(name) && !is_named(name)) {
             return Err(denied(format!("Extra input fields: {name}")));
         }
         let lengths = self.conditions.iter().filter_map(|condition| condition.test.length());
@@ -134,7 +135,7 @@ impl Policy {
     }
 }
 
-/// `YYYY-MM-DD'T'HH:MM:SS'Z'`, perhaps with fractions of a second.
+/// Parses `YYYY-MM-DD'T'HH:MM:SS'Z'`, with an optional fraction of a second.
 fn time(text: &str) -> Option<WallTime> {
     let text = text.strip_suffix('Z')?;
     let (seconds, _) = text.split_once('.').unwrap_or((text, ""));
@@ -143,9 +144,9 @@ fn time(text: &str) -> Option<WallTime> {
 }
 
 impl Condition {
-    /// `{"name": "value"}`, `["eq", "$name", "value"]`, `["starts-with", "$name", "start"]` or
-    /// `["content-length-range", least, most]`.
-    fn read(value: &Value) -> Result<Condition, Fault> {
+    /// Parses `{"name": "value"}`, `["eq", "$name", "value"]`, `["starts-with", "$name", "prefix"]` or
+    /// `["content-length-range", min, max]`.
+    fn read(value: &Value) -> Result<Condition, S3Error> {
         match value {
             Value::Object(members) => {
                 let mut members = members.iter();
@@ -157,7 +158,7 @@ impl Condition {
                     .as_str()
                     .ok_or_else(|| invalid("Invalid Simple-Condition: value must be a string."))?;
                 Ok(Condition {
-                    test: Test::Is {
+                    test: Predicate::Is {
                         name: name.to_lowercase(),
                         value: value.to_owned(),
                     },
@@ -165,7 +166,7 @@ impl Condition {
                 })
             }
             Value::Array(items) => Ok(Condition {
-                test: Test::read(items)?,
+                test: Predicate::read(items)?,
                 text: list(items),
             }),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
@@ -180,8 +181,8 @@ fn list(items: &[Value]) -> String {
     format!("[{}]", items.join(", "))
 }
 
-impl Test {
-    fn read(items: &[Value]) -> Result<Test, Fault> {
+impl Predicate {
+    fn read(items: &[Value]) -> Result<Predicate, S3Error> {
         let Some(Value::String(operation)) = items.first() else {
             return Err(invalid("Invalid Condition: missing operation identifier."));
         };
@@ -191,54 +192,54 @@ impl Test {
         };
         if operation == "content-length-range" {
             return Ok(match (size(first)?, size(second)?) {
-                (Some(least), Some(most)) => Test::Length(least..=most),
-                (_, _) => Test::Never,
+                (Some(least), Some(most)) => Predicate::Length(least..=most),
+                (_, _) => Predicate::Never,
             });
         }
         let (Some(name), Some(value)) = (first.as_str(), second.as_str()) else {
             return Err(invalid("Invalid JSON."));
         };
         let Some(name) = name.strip_prefix('$').map(str::to_lowercase) else {
-            return Ok(Test::Never);
+            return Ok(Predicate::Never);
         };
         let value = value.to_owned();
         match operation.as_str() {
-            "eq" => Ok(Test::Is { name, value }),
-            "starts-with" => Ok(Test::StartsWith { name, start: value }),
+            "eq" => Ok(Predicate::Is { name, value }),
+            "starts-with" => Ok(Predicate::StartsWith { name, start: value }),
             _ => Err(invalid(format!("Invalid Condition: unknown operation '{operation}'."))),
         }
     }
 
     fn holds(&self, fields: &Fields) -> bool {
         match self {
-            Test::Is { name, value } => fields.get(name) == Some(value),
-            // A type can be a list, of which every item must fit.
-            Test::StartsWith { name, start } if name == "content-type" => fields
+            Predicate::Is { name, value } => fields.get(name) == Some(value),
+            // The content type can be a comma-separated list, in which every item must match.
+            Predicate::StartsWith { name, start } if name == "content-type" => fields
                 .get(name)
                 .is_some_and(|types| types.split(',').all(|item| item.trim_start().starts_with(start))),
-            Test::StartsWith { name, start } => fields.get(name).is_some_and(|value| value.starts_with(start)),
-            Test::Length(_) => true,
-            Test::Never => false,
+            Predicate::StartsWith { name, start } => fields.get(name).is_some_and(|value| value.starts_with(start)),
+            Predicate::Length(_) => true,
+            Predicate::Never => false,
         }
     }
 
     fn name(&self) -> Option<&str> {
         match self {
-            Test::Is { name, .. } | Test::StartsWith { name, .. } => Some(name),
-            Test::Length(_) | Test::Never => None,
+            Predicate::Is { name, .. } | Predicate::StartsWith { name, .. } => Some(name),
+            Predicate::Length(_) | Predicate::Never => None,
         }
     }
 
     fn length(&self) -> Option<&RangeInclusive<u64>> {
         match self {
-            Test::Length(range) => Some(range),
-            Test::Is { .. } | Test::StartsWith { .. } | Test::Never => None,
+            Predicate::Length(range) => Some(range),
+            Predicate::Is { .. } | Predicate::StartsWith { .. } | Predicate::Never => None,
         }
     }
 }
 
-/// A size as a number or as text; nothing if the text is none.
-fn size(value: &Value) -> Result<Option<u64>, Fault> {
+/// Parses a size from a JSON number or string; `None` for a string that is not a number.
+fn size(value: &Value) -> Result<Option<u64>, S3Error> {
     match (value.as_u64(), value.as_str()) {
         (Some(size), _) => Ok(Some(size)),
         (None, Some(text)) => Ok(text.parse().ok()),
@@ -252,7 +253,7 @@ mod tests {
 
     const NOW: WallTime = WallTime::from_seconds(1_369_353_600);
 
-    fn read(json: &str) -> Result<Policy, Fault> {
+    fn read(json: &str) -> Result<Policy, S3Error> {
         Policy::read(&base64_simd::STANDARD.encode_to_string(json))
     }
 
@@ -264,7 +265,7 @@ mod tests {
             "{{\"expiration\":\"2013-05-24T00:00:00.000Z\",\"conditions\":{conditions}}}"
         ));
         let checked = policy.and_then(|policy| policy.check(&fields.collect(), NOW));
-        checked.map_err(|fault| (fault.code, fault.message.into_owned()))
+        checked.map_err(|error| (error.code, error.message.into_owned()))
     }
 
     #[test]
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_lists() {
+    fn every_item_of_a_content_type_list_must_match() {
         let conditions = r#"[["starts-with", "$Content-Type", "image/"]]"#;
         assert!(check(conditions, &[("content-type", "image/png, image/jpeg")]).is_ok());
         assert!(check(conditions, &[("content-type", "image/png,text/html")]).is_err());
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_hold_is_denied_and_what_is_no_policy_refused() {
+    fn unsatisfiable_policy_denies_and_malformed_policy_is_rejected() {
         for conditions in [r#"[["eq", "key", "a"]]"#, r#"[["content-length-range", "test", "10"]]"#] {
             assert_eq!(
                 check(conditions, &[]).unwrap_err().0,
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_ends() {
+    fn policy_is_denied_after_its_expiration() {
         let policy = read(r#"{"expiration": "2013-05-24T00:00:00Z", "conditions": []}"#).unwrap();
         assert!(policy.check(&Fields::new(), NOW).is_ok());
         let later = WallTime::from_seconds(NOW.seconds() + 1);

@@ -1,6 +1,6 @@
-//! The claim of a request: which key signed what, read from the header or the query but not believed yet.
+//! Parses the authentication parameters of a request from its header or query, without verifying them.
 //!
-//! What [`Claim`] holds is Version 4; [`version_2::Claim`] is its elder.
+//! [`AuthParams`] is for Signature Version 4, and [`version_2::AuthParams`] for Version 2.
 
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
@@ -8,57 +8,57 @@ use hyper::http::request::Parts;
 use super::signature::Scope;
 use super::{MAX_SKEW_SECONDS, PRESIGNED_MAX_SECONDS, version_2};
 use crate::http::clock::{self, WallTime};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::uri::Query;
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// What a request claims, in one of the two versions that are understood.
-pub(super) enum AnyClaim {
-    Version2(version_2::Claim),
-    Version4(Claim),
+/// The unverified authentication parameters of a request, in either supported signature version.
+pub(super) enum AnyAuthParams {
+    Version2(version_2::AuthParams),
+    Version4(AuthParams),
 }
 
-impl AnyClaim {
+impl AnyAuthParams {
     pub(super) fn access_key(&self) -> &str {
         match self {
-            AnyClaim::Version2(claim) => &claim.access_key,
-            AnyClaim::Version4(claim) => &claim.access_key,
+            AnyAuthParams::Version2(params) => &params.access_key,
+            AnyAuthParams::Version4(params) => &params.access_key,
         }
     }
 }
 
-/// What a request says about its signature.
-pub(super) struct Claim {
+/// The unverified Signature Version 4 parameters of a request.
+pub(super) struct AuthParams {
     pub(super) access_key: String,
     pub(crate) scope: Scope,
     /// `YYYYMMDD'T'HHMMSS'Z'`.
     pub(crate) date: String,
-    /// In lower case, in the order in which they were signed, with `;` between them.
+    /// The names of the signed headers, in lower case and in signing order, separated by `;`.
     pub(super) signed_headers: String,
     pub(crate) signature: String,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
 }
 
-/// Where the signature stands.
+/// The location of the signature in the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Location {
     /// In the `Authorization` header.
     Header,
     /// In the query: a presigned URL.
     Query {
-        /// How long it is good for.
+        /// The lifetime of the URL.
         expires_seconds: i64,
     },
 }
 
-/// Reads the claim; `None` if the request is anonymous.
-pub(super) fn claim(parts: &Parts, query: &Query) -> Result<Option<AnyClaim>, Fault> {
+/// Parses the authentication parameters; `None` if the request is anonymous.
+pub(super) fn parse(parts: &Parts, query: &Query) -> Result<Option<AnyAuthParams>, S3Error> {
     let header = parts.headers.get(AUTHORIZATION);
     let version_4 = query.has("X-Amz-Signature") || query.has("X-Amz-Algorithm") || query.has("X-Amz-Credential");
     let version_2 = query.has("Signature") && query.has("AWSAccessKeyId");
     match (header, version_4) {
-        (Some(_), _) if version_4 || version_2 => Err(Fault::with(
+        (Some(_), _) if version_4 || version_2 => Err(S3Error::with(
             Code::InvalidArgument,
             "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter \
              or the Authorization header should be specified",
@@ -66,43 +66,43 @@ pub(super) fn claim(parts: &Parts, query: &Query) -> Result<Option<AnyClaim>, Fa
         (Some(value), _) => {
             let text = value.to_str().map_err(|_| Code::AuthorizationHeaderMalformed)?;
             match text.trim().split_once(char::is_whitespace) {
-                Some(("AWS", rest)) => version_2::Claim::in_header(rest, parts)
-                    .map(AnyClaim::Version2)
+                Some(("AWS", rest)) => version_2::AuthParams::in_header(rest, parts)
+                    .map(AnyAuthParams::Version2)
                     .map(Some),
-                Some(_) | None => in_header(text, parts).map(AnyClaim::Version4).map(Some),
+                Some(_) | None => in_header(text, parts).map(AnyAuthParams::Version4).map(Some),
             }
         }
-        (None, true) => in_query(query).map(AnyClaim::Version4).map(Some),
-        (None, false) => Ok(version_2::Claim::read(query)?.map(AnyClaim::Version2)),
+        (None, true) => in_query(query).map(AnyAuthParams::Version4).map(Some),
+        (None, false) => Ok(version_2::AuthParams::read(query)?.map(AnyAuthParams::Version2)),
     }
 }
 
-/// The date in a header must be about now.
-pub(super) fn check_skew(signed: Option<WallTime>, text: &str, now: WallTime) -> Result<(), Fault> {
+/// Checks that the date of a header-signed request is within the allowed clock skew.
+pub(super) fn check_skew(signed: Option<WallTime>, text: &str, now: WallTime) -> Result<(), S3Error> {
     let signed = signed.ok_or_else(|| {
         let text = "AWS authentication requires a valid Date or x-amz-date header";
-        Fault::with(Code::AccessDenied, text)
+        S3Error::with(Code::AccessDenied, text)
     })?;
     if (now.seconds() - signed.seconds()).abs() <= MAX_SKEW_SECONDS {
         return Ok(());
     }
-    Err(Fault::new(Code::RequestTimeTooSkewed)
+    Err(S3Error::new(Code::RequestTimeTooSkewed)
         .field("RequestTime", text)
         .field("ServerTime", clock::iso(now))
         .field("MaxAllowedSkewMilliseconds", (MAX_SKEW_SECONDS * 1000).to_string()))
 }
 
-pub(super) fn unsupported() -> Fault {
+pub(super) fn unsupported() -> S3Error {
     let text = "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.";
-    Fault::with(Code::InvalidRequest, text)
+    S3Error::with(Code::InvalidRequest, text)
 }
 
-fn in_header(text: &str, parts: &Parts) -> Result<Claim, Fault> {
+fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
     let (algorithm, fields) = text.trim().split_once(char::is_whitespace).unwrap_or((text, ""));
     if algorithm != ALGORITHM {
         return Err(unsupported());
     }
-    let malformed = |text: &'static str| Fault::with(Code::AuthorizationHeaderMalformed, text);
+    let malformed = |text: &'static str| S3Error::with(Code::AuthorizationHeaderMalformed, text);
     let field = |name: &str| {
         let mut fields = fields.split(',').filter_map(|field| field.trim().split_once('='));
         fields.find(|(found, _)| *found == name).map(|(_, value)| value)
@@ -114,20 +114,20 @@ fn in_header(text: &str, parts: &Parts) -> Result<Claim, Fault> {
     let signature = field("Signature").ok_or_else(|| malformed("The authorization header has no Signature"))?;
     let date = super::header(parts, "x-amz-date").or_else(|| super::header(parts, "date"));
     let date = date.unwrap_or_default();
-    // Either header may have the form of HTTP; what is signed has the other one.
-    let date = clock::compact_of_http(date).unwrap_or_else(|| date.to_owned());
-    Ok(Claim {
+    // Either header may hold an HTTP date, but the string to sign uses the compact format.
+    let date = clock::http_to_compact(date).unwrap_or_else(|| date.to_owned());
+    Ok(AuthParams {
         access_key,
         scope,
         date,
         signed_headers: signed.to_ascii_lowercase(),
         signature: signature.to_owned(),
-        place: Place::Header,
+        location: Location::Header,
     })
 }
 
-fn in_query(query: &Query) -> Result<Claim, Fault> {
-    let wrong = |text: &'static str| Fault::with(Code::AuthorizationQueryParametersError, text);
+fn in_query(query: &Query) -> Result<AuthParams, S3Error> {
+    let wrong = |text: &'static str| S3Error::with(Code::AuthorizationQueryParametersError, text);
     let field = |name: &str| {
         query.text(name).ok_or_else(|| {
             wrong(
@@ -154,19 +154,19 @@ fn in_query(query: &Query) -> Result<Claim, Fault> {
             ));
         }
     }
-    Ok(Claim {
+    Ok(AuthParams {
         access_key,
         scope,
         date: field("X-Amz-Date")?.to_owned(),
         signed_headers: field("X-Amz-SignedHeaders")?.to_ascii_lowercase(),
         signature: field("X-Amz-Signature")?.to_owned(),
-        place: Place::Query {
+        location: Location::Query {
             expires_seconds: expires,
         },
     })
 }
 
-/// `KEY/DATE/REGION/SERVICE/aws4_request`; the key may itself contain slashes.
+/// Parses `KEY/DATE/REGION/SERVICE/aws4_request`. The key may itself contain slashes.
 pub(super) fn split_credential(text: &str) -> Option<(String, Scope)> {
     let mut fields = text.rsplitn(5, '/');
     let terminator = fields.next()?;

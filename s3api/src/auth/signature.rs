@@ -1,4 +1,4 @@
-//! The arithmetic of Signature Version 4: canonical requests, keys, and the signatures of chunks.
+//! The computations of Signature Version 4: canonical requests, signing keys and chunk signatures.
 
 use std::cell::RefCell;
 
@@ -11,7 +11,7 @@ use crate::http::uri::decode_bytes;
 use crate::http::uri::encode;
 use crate::object::{hex, unhex};
 
-/// What a signing key is good for.
+/// The credential scope: the day, region and service for which a signing key is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scope {
     /// `YYYYMMDD`.
@@ -24,7 +24,7 @@ pub(crate) struct Scope {
 #[derive(Clone)]
 pub(crate) struct SigningKey([u8; 32]);
 
-/// Checks the chunks of a body: each signature covers the one before it.
+/// Verifies the chunks of a body. Each signature covers the previous one.
 #[derive(Clone)]
 pub(in super::super) struct ChunkSigner {
     key: SigningKey,
@@ -40,7 +40,8 @@ impl Scope {
 }
 
 impl SigningKey {
-    /// Derives the key from the secret, unless this thread did so last: that takes longer than to check a signature.
+    /// Derives the key from the secret. Each thread caches its last key, because deriving takes longer than verifying a
+    /// signature.
     pub(crate) fn derive(secret: &Secret, scope: &Scope) -> SigningKey {
         thread_local! {
             static LAST: RefCell<Option<(Secret, Scope, SigningKey)>> = const { RefCell::new(None) };
@@ -59,7 +60,7 @@ impl SigningKey {
         SigningKey(hmac(&service, b"aws4_request"))
     }
 
-    /// Whether `signature` is the one of `text`; takes the same time for every answer.
+    /// Whether `signature` is valid for `text`. The comparison takes constant time.
     pub(crate) fn matches(&self, text: &[u8], signature: &str) -> bool {
         let Some(signature) = unhex::<32>(signature) else {
             return false;
@@ -79,7 +80,7 @@ impl ChunkSigner {
         }
     }
 
-    /// Checks a chunk by the SHA-256 of its bytes; on success the next chunk is awaited.
+    /// Verifies the signature of the next chunk, given the SHA-256 of its data.
     pub(in super::super) fn check_chunk(&mut self, sha256: [u8; 32], signature: &str) -> bool {
         let empty = hex(&Sha256::digest(b""));
         let (
@@ -92,7 +93,7 @@ impl ChunkSigner {
         self.advance(&text, signature)
     }
 
-    /// Checks the trailers in their canonical form, `name:value` and a line feed each.
+    /// Verifies the signature of the trailers, given in canonical form: `name:value` and a line feed for each.
     pub(in super::super) fn check_trailer(&mut self, trailers: &str, signature: &str) -> bool {
         let (
             ChunkSigner {
@@ -117,7 +118,7 @@ pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str)
     ["AWS4-HMAC-SHA256", date, &scope.text(), &hash].join("\n")
 }
 
-/// The canonical paths that an S3 client may have signed: encoded as the rules say, or exactly as it was sent.
+/// The canonical paths that an S3 client may have signed: encoded as specified, or exactly as sent.
 pub(super) fn s3_paths(sent: &str) -> Vec<String> {
     let mut paths = vec![encode(&decode_bytes(sent), b"/")];
     if paths[0] != sent {
@@ -196,13 +197,13 @@ fn canonical_query(query: &str) -> String {
     pairs.join("&")
 }
 
-/// Appends the values of a header, joined by commas, trimmed, with runs of blanks made one space.
+/// Appends the values of a header, trimmed and joined by commas, with each run of blanks collapsed to one space.
 fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
     let values = parts.headers.get_all(name);
     match (name, values.iter().next()) {
         // HTTP/2 carries the host in the target.
         ("host", None) => lines.extend(parts.uri.authority().map(|host| host.as_str())),
-        // Proxies answer this one themselves and keep it; there is only one thing that it can say.
+        // Proxies handle and remove this header. It has only one possible value, so it can be restored.
         ("expect", None) => lines.push_str("100-continue"),
         (_, _) => {}
     }
@@ -219,7 +220,7 @@ fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
     }
 }
 
-/// Takes the same time wherever they differ.
+/// Compares secrets in a time that does not depend on where they differ.
 fn is_same(one: &Secret, other: &Secret) -> bool {
     let pairs = one.0.bytes().zip(other.0.bytes());
     one.0.len() == other.0.len() && pairs.fold(0, |differs, (one, other)| differs | (one ^ other)) == 0
@@ -248,7 +249,7 @@ mod tests {
 
     // The worked examples of the S3 documentation, "Authenticating Requests: Using the Authorization Header".
     #[test]
-    fn documented_get_object() {
+    fn aws_get_object_example_verifies() {
         let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         let request = Request::get("/test.txt")
             .header("host", "examplebucket.s3.amazonaws.com")
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn documented_list_objects() {
+    fn aws_list_objects_example_verifies() {
         let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         let request = Request::get("/?prefix=J&max-keys=2")
             .header("host", "examplebucket.s3.amazonaws.com")
@@ -284,7 +285,7 @@ mod tests {
 
     // The chunks of "Signature Calculations for the Authorization Header: Transferring Payload in Multiple Chunks".
     #[test]
-    fn documented_chunks() {
+    fn aws_chunked_upload_example_verifies() {
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let seed = "4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9";
         let mut signer = ChunkSigner::new(key, "20130524T000000Z", &scope(), seed);
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_never_that_of_the_secret_or_day_before() {
+    fn cached_signing_key_is_not_reused_for_another_secret_or_day() {
         for (secret, date) in [
             ("ab", "20300101"),
             ("ab", "20300101"),

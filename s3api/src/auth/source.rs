@@ -1,4 +1,4 @@
-//! Bodies off the wire, and what was announced about them.
+//! Builds a [`Body`] from the raw request body and the length and checksums that the headers declare.
 
 use std::pin::Pin;
 use std::sync::PoisonError;
@@ -12,28 +12,28 @@ use tokio::time::{Sleep, sleep};
 
 use super::chunked::{self, Trailers};
 use super::{Payload, Trailer};
-use crate::body::{Announced, Body, ByteSource, Expected, Piece};
+use crate::body::{Body, BodyItem, ByteSource, DeclaredChecksum, Expected};
 use crate::checksum::Algorithm;
 use crate::error::BodyError;
 use crate::http::connection::now;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::form::{self, Form};
 use crate::http::headers;
-use crate::http::intake::Intake;
+use crate::http::raw_body::RawBody;
 use crate::http::xml::budget::BUDGET;
 use crate::object::PUT_MAX_BYTES;
 
-/// The body of a request, not asked for yet.
-pub(crate) struct Arrival {
-    pub(crate) intake: Intake,
+/// The body of a request before an operation reads it.
+pub(crate) struct UnreadBody {
+    pub(crate) raw_body: RawBody,
     pub(crate) payload: Payload,
-    /// How long the client may send nothing.
+    /// The maximum time for which the client may send nothing.
     pub(crate) idle: Duration,
 }
 
-impl Arrival {
-    /// A body whose length must be known, for objects and parts.
-    pub(crate) fn measured(self, headers: &HeaderMap) -> Result<Body, Fault> {
+impl UnreadBody {
+    /// Returns the body of an object or part. Its length must be declared, unless it is the file of a form.
+    pub(crate) fn sized(self, headers: &HeaderMap) -> Result<Body, S3Error> {
         let is_file = matches!(self.payload, Payload::File(_));
         let body = self.body(headers)?;
         match body.announced_size() {
@@ -41,7 +41,7 @@ impl Arrival {
             None => Err(Code::MissingContentLength.into()),
             Some(size) if size > PUT_MAX_BYTES => {
                 let limit = PUT_MAX_BYTES.to_string();
-                Err(Fault::new(Code::EntityTooLarge)
+                Err(S3Error::new(Code::EntityTooLarge)
                     .field("ProposedSize", size.to_string())
                     .field("MaxSizeAllowed", limit))
             }
@@ -50,9 +50,9 @@ impl Arrival {
     }
 
     /// Reads a whole document into memory. It counts against the [`BUDGET`] until the result is dropped.
-    pub(crate) async fn document(self, headers: &HeaderMap, limit_bytes: u64) -> Result<Bytes, Fault> {
+    pub(crate) async fn document(self, headers: &HeaderMap, limit_bytes: u64) -> Result<Bytes, S3Error> {
         let too_large =
-            || Fault::new(Code::MaxMessageLengthExceeded).field("MaxMessageLengthBytes", limit_bytes.to_string());
+            || S3Error::new(Code::MaxMessageLengthExceeded).field("MaxMessageLengthBytes", limit_bytes.to_string());
         let mut body = self.body(headers)?;
         let size_max = body.announced_size().unwrap_or(limit_bytes);
         if size_max > limit_bytes {
@@ -60,7 +60,7 @@ impl Arrival {
         }
         let buffer = BUDGET.buffer(usize::try_from(size_max).map_err(|_| too_large())?, now());
         let mut received = 0;
-        while let Piece::Data(chunk) = body.next().await? {
+        while let BodyItem::Data(chunk) = body.next().await? {
             received += chunk.len() as u64;
             if received > limit_bytes {
                 return Err(too_large());
@@ -70,24 +70,24 @@ impl Arrival {
         buffer.into_bytes()
     }
 
-    /// A browser's form, read up to its file.
-    pub(crate) async fn form(self, headers: &HeaderMap) -> Result<Form, Fault> {
+    /// Reads a browser form up to its file.
+    pub(crate) async fn form(self, headers: &HeaderMap) -> Result<Form, S3Error> {
         let boundary = form::boundary(headers)?;
         match self.payload {
-            Payload::Unsigned => Form::read(&boundary, wire(self.intake, self.idle)).await,
-            Payload::File(_) | Payload::Hash(_) | Payload::Chunks(..) => Err(Fault::not_implemented(
+            Payload::Unsigned => Form::read(&boundary, wire(self.raw_body, self.idle)).await,
+            Payload::File(_) | Payload::Hash(_) | Payload::Chunks(..) => Err(S3Error::not_implemented(
                 "A POST form with a payload hash or aws-chunked encoding",
             )),
         }
     }
 
-    fn body(self, headers: &HeaderMap) -> Result<Body, Fault> {
+    fn body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
         let mut expected = Expected {
             size: number(headers, CONTENT_LENGTH.as_str())?,
             md5: headers::content_md5(headers)?,
             ..Expected::default()
         };
-        let wire = wire(self.intake, self.idle);
+        let wire = wire(self.raw_body, self.idle);
         let (source, trailers) = match self.payload {
             Payload::File(file) => (file.into_inner().unwrap_or_else(PoisonError::into_inner), None),
             Payload::Unsigned => (wire, None),
@@ -102,28 +102,31 @@ impl Arrival {
                 (source, (trailer == Trailer::Present).then_some(trailers))
             }
         };
-        expected.checksum = announced(headers, trailers)?;
-        Ok(Body::new(source, expected).hashed_together())
+        expected.checksum = declared_checksum(headers, trailers)?;
+        Ok(Body::new(source, expected).with_batch_hashing())
     }
 }
 
-fn wire(intake: Intake, idle: Duration) -> ByteSource {
+fn wire(raw_body: RawBody, idle: Duration) -> ByteSource {
     Box::pin(Wire {
-        intake,
+        raw_body,
         idle,
         waiting: None,
     })
 }
 
-/// The checksum that the client announces, in a header or in a trailer.
-fn announced(headers: &HeaderMap, trailers: Option<Trailers>) -> Result<Option<(Algorithm, Announced)>, Fault> {
+/// The checksum that the client declares, in a header or in a trailer.
+fn declared_checksum(
+    headers: &HeaderMap,
+    trailers: Option<Trailers>,
+) -> Result<Option<(Algorithm, DeclaredChecksum)>, S3Error> {
     if let Some(checksum) = headers::checksum(headers)? {
-        return Ok(Some((checksum.algorithm(), Announced::Value(checksum))));
+        return Ok(Some((checksum.algorithm(), DeclaredChecksum::Value(checksum))));
     }
     let named = headers::text(headers, "x-amz-trailer")?;
     let Some(name) = named else {
         return match headers::algorithm(headers, "x-amz-sdk-checksum-algorithm")? {
-            Some(_) => Err(Fault::with(
+            Some(_) => Err(S3Error::with(
                 Code::InvalidRequest,
                 "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or x-amz-trailer headers \
                  were found.",
@@ -135,7 +138,7 @@ fn announced(headers: &HeaderMap, trailers: Option<Trailers>) -> Result<Option<(
         .into_iter()
         .find(|algorithm| algorithm.header().eq_ignore_ascii_case(name.trim()));
     let unknown = || {
-        Fault::with(
+        S3Error::with(
             Code::InvalidRequest,
             "The value specified in the x-amz-trailer header is not supported",
         )
@@ -149,20 +152,20 @@ fn announced(headers: &HeaderMap, trailers: Option<Trailers>) -> Result<Option<(
             .find(|(name, _)| name == algorithm.header())
             .map(|(_, value)| value.clone())
     };
-    Ok(Some((algorithm, Announced::Trailer(Box::new(read)))))
+    Ok(Some((algorithm, DeclaredChecksum::Trailer(Box::new(read)))))
 }
 
-fn number(headers: &HeaderMap, name: &str) -> Result<Option<u64>, Fault> {
+fn number(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3Error> {
     let Some(text) = headers::text(headers, name)? else {
         return Ok(None);
     };
-    let wrong = || Fault::argument(name, text, format!("The {name} header must be a non-negative integer."));
+    let wrong = || S3Error::argument(name, text, format!("The {name} header must be a non-negative integer."));
     text.parse().map(Some).map_err(|_| wrong())
 }
 
-/// The bytes of a request, with a limit on silence.
+/// The raw bytes of a request body, with an idle timeout.
 struct Wire {
-    intake: Intake,
+    raw_body: RawBody,
     idle: Duration,
     waiting: Option<Pin<Box<Sleep>>>,
 }
@@ -171,10 +174,10 @@ impl Stream for Wire {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match self.intake.poll_piece(cx) {
-            Poll::Ready(piece) => {
+        match self.raw_body.poll_chunk(cx) {
+            Poll::Ready(chunk) => {
                 self.waiting = None;
-                Poll::Ready(piece.map(|piece| piece.map_err(|error| broken(&error))))
+                Poll::Ready(chunk.map(|chunk| chunk.map_err(|error| body_error(&error))))
             }
             Poll::Pending => {
                 let idle = self.idle;
@@ -185,7 +188,7 @@ impl Stream for Wire {
     }
 }
 
-fn broken(error: &hyper::Error) -> BodyError {
+fn body_error(error: &hyper::Error) -> BodyError {
     if error.is_incomplete_message() {
         BodyError::Incomplete
     } else {

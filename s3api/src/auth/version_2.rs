@@ -1,12 +1,12 @@
 //! Signature Version 2, in the query of a presigned URL and in the `Authorization` header.
 //!
-//! boto3, `aws s3 presign` of version 1 of the AWS command line and the SDK for JavaScript of version 2 make such URLs in
-//! `us-east-1` unless they are told otherwise. The header comes from programs that were written for other servers before there
-//! was Version 4.
+//! By default, boto3, `aws s3 presign` in AWS CLI version 1, and the AWS SDK for JavaScript version 2 generate such
+//! URLs in `us-east-1`. The header is sent by applications that were written for other servers before Version 4
+//! existed.
 //!
-//! It covers less of a request than Version 4: the method, the path, all `x-amz-` headers, but only some parameters and not the
-//! body. So a parameter that it does not cover must not choose another operation than the one that was signed; see
-//! [`Claim::check_parameters`].
+//! Version 2 covers less of a request than Version 4: the method, the path and all `x-amz-` headers, but only some
+//! parameters, and not the body. An unsigned parameter must therefore not select a different operation from the signed
+//! one; see [`AuthParams::check_parameters`].
 
 use std::collections::BTreeMap;
 
@@ -15,15 +15,15 @@ use hyper::http::request::Parts;
 use sha1::Sha1;
 
 use super::scheme::check_skew;
-use super::{FREE_HEADERS, header};
+use super::{UNSIGNED_HEADERS, header};
 use crate::bucket::Secret;
 use crate::http::clock::{self, WallTime};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::uri::{Query, decode_bytes, encode};
 use crate::routing::table::TABLE;
-use crate::routing::{known, search};
+use crate::routing::{search, service_model};
 
-/// The parameters that the signature covers. AWS documents the oldest of them; the rest is what its SDKs sign.
+/// The parameters that the signature covers. AWS documents the oldest ones, and its SDKs also sign the others.
 const COVERED: [&str; 35] = [
     "accelerate",
     "acl",
@@ -61,89 +61,91 @@ const COVERED: [&str; 35] = [
     "versions",
     "website",
 ];
-/// Chooses between two forms of one listing; nobody who may see the one learns more from the other.
-const HARMLESS_CHOICE: &str = "list-type";
+/// Selects between the two versions of ListObjects. It may be unsigned, because both reveal the same information.
+const LIST_TYPE: &str = "list-type";
 
-/// What a request says about its signature.
-pub(super) struct Claim {
+/// The unverified Signature Version 2 parameters of a request.
+pub(super) struct AuthParams {
     pub(super) access_key: String,
     /// Base64 of an HMAC-SHA1.
     signature: String,
     time: Time,
 }
 
-/// When the signature is good.
+/// When the signature is valid.
 enum Time {
-    /// A URL, until so many seconds since the epoch, as they were signed.
+    /// A presigned URL is valid until this time, in seconds since the epoch. The text is kept as it was signed.
     Until(String),
-    /// A request, around the date in this header.
+    /// A header-signed request is valid near this date, from `x-amz-date` or `Date`.
     Around(String),
 }
 
-impl Claim {
-    /// Reads the claim; `None` if the query makes none.
-    pub(crate) fn read(query: &Query) -> Result<Option<Claim>, Fault> {
+impl AuthParams {
+    /// Parses the parameters of a presigned URL; `None` if the query has none.
+    pub(crate) fn read(query: &Query) -> Result<Option<AuthParams>, S3Error> {
         let text = |name: &str| query.text(name).map(str::to_owned);
         match (text("AWSAccessKeyId"), text("Signature"), text("Expires")) {
-            (Some(access_key), Some(signature), Some(expires)) => Ok(Some(Claim {
+            (Some(access_key), Some(signature), Some(expires)) => Ok(Some(AuthParams {
                 access_key,
                 signature,
                 time: Time::Until(expires),
             })),
             (None, None, _) => Ok(None),
-            (_, _, _) => Err(Fault::with(
+            (_, _, _) => Err(S3Error::with(
                 Code::AccessDenied,
                 "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters",
             )),
         }
     }
 
-    /// Reads what follows `AWS ` in the `Authorization` header: `KEY:SIGNATURE`.
-    pub(super) fn in_header(text: &str, parts: &Parts) -> Result<Claim, Fault> {
+    /// Parses `KEY:SIGNATURE`, which follows `AWS ` in the `Authorization` header.
+    pub(super) fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
         let malformed = || {
             let message = "AWS authorization header is invalid. Expected AwsAccessKeyId:signature";
-            Fault::argument("Authorization", text, message)
+            S3Error::argument("Authorization", text, message)
         };
         let (access_key, signature) = text.trim().rsplit_once(':').ok_or_else(malformed)?;
         let date = header(parts, "x-amz-date").or_else(|| header(parts, "date"));
-        Ok(Claim {
+        Ok(AuthParams {
             access_key: access_key.to_owned(),
             signature: signature.to_owned(),
             time: Time::Around(date.unwrap_or_default().to_owned()),
         })
     }
 
-    /// A URL must not have expired. There is no longest life, as on AWS. A request must have been signed just now.
-    pub(super) fn check_time(&self, now: WallTime) -> Result<(), Fault> {
+    /// Checks that a URL has not expired, or that a header was signed within the allowed clock skew. As on AWS, a URL
+    /// has no maximum lifetime.
+    pub(super) fn check_time(&self, now: WallTime) -> Result<(), S3Error> {
         let expires = match &self.time {
             Time::Until(expires) => expires,
-            // Some say GMT in numbers.
+            // Some clients write the time zone as `+0000`.
             Time::Around(date) => return check_skew(clock::parse_any(&date.replace("+0000", "GMT")), date, now),
         };
         let expires = expires.parse().map(WallTime::from_seconds).map_err(|_| {
             let text = format!("Invalid date (should be seconds since epoch): {expires}");
-            Fault::with(Code::AccessDenied, text)
+            S3Error::with(Code::AccessDenied, text)
         })?;
         if now <= expires {
             return Ok(());
         }
-        Err(Fault::with(Code::AccessDenied, "Request has expired")
+        Err(S3Error::with(Code::AccessDenied, "Request has expired")
             .field("Expires", clock::iso(expires))
             .field("ServerTime", clock::iso(now)))
     }
 
-    /// A client that holds the URL could add a parameter that the signature does not cover, and turn an upload into
-    /// another operation on the same object.
-    pub(super) fn check_parameters(query: &Query) -> Result<(), Fault> {
-        // What comes second chooses nothing without the first, and may as well be the application's own.
+    /// Rejects unsigned parameters that select an operation. Otherwise a client that holds the URL of an upload could
+    /// turn it into another operation on the same object.
+    pub(super) fn check_parameters(query: &Query) -> Result<(), S3Error> {
+        // Only the first selector of a route matters. The others select nothing without it, and may belong to the
+        // application.
         let selects = |name: &str| {
             let mut selectors = TABLE.iter().filter_map(|row| row.selectors.first());
-            known::is_selector(name) || selectors.any(|selector| selector.split('=').next() == Some(name))
+            service_model::is_selector(name) || selectors.any(|selector| selector.split('=').next() == Some(name))
         };
-        let free = |name: &str| name == HARMLESS_CHOICE || COVERED.contains(&name) || !selects(name);
+        let free = |name: &str| name == LIST_TYPE || COVERED.contains(&name) || !selects(name);
         match query.iter().find(|(name, _)| !free(name)) {
             None => Ok(()),
-            Some((name, value)) => Err(Fault::argument(
+            Some((name, value)) => Err(S3Error::argument(
                 name,
                 value,
                 format!("Signature Version 2 does not cover the parameter {name}. Please use AWS4-HMAC-SHA256."),
@@ -151,37 +153,41 @@ impl Claim {
         }
     }
 
-    /// The signature covers no query, so a client that holds the URL of a listing could add one and probe tags and metadata.
-    pub(super) fn check_search(parts: &Parts, query: &Query) -> Result<(), Fault> {
+    /// Rejects a search. The signature does not cover its query, so a client that holds the URL of a listing could add
+    /// one and probe tags and metadata.
+    pub(super) fn check_search(parts: &Parts, query: &Query) -> Result<(), S3Error> {
         let added = query
-            .get(HARMLESS_CHOICE)
+            .get(LIST_TYPE)
             .and_then(|_| search::queries(query, &parts.headers).next());
         added.map_or(Ok(()), |(name, value)| {
             let message = format!("Signature Version 2 does not cover {name}. Please use AWS4-HMAC-SHA256.");
-            Err(Fault::argument(name, &String::from_utf8_lossy(value), message))
+            Err(S3Error::argument(name, &String::from_utf8_lossy(value), message))
         })
     }
 
-    /// `path` begins with the bucket, also if the host names it.
+    /// Verifies the signature. `path` starts with the bucket, even in a virtual-hosted request.
     pub(super) fn check_signature(
         &self,
         parts: &Parts,
         query: &Query,
         path: &str,
         secret: &Secret,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), S3Error> {
         let candidates = self.strings_to_sign(parts, query, path);
-        if candidates.iter().any(|text| fits(&self.signature, text, secret)) {
+        if candidates
+            .iter()
+            .any(|text| is_valid_signature(&self.signature, text, secret))
+        {
             return Ok(());
         }
-        Err(Fault::new(Code::SignatureDoesNotMatch)
+        Err(S3Error::new(Code::SignatureDoesNotMatch)
             .field("AWSAccessKeyId", &self.access_key)
             .field("StringToSign", candidates.into_iter().next().unwrap_or_default())
             .field("SignatureProvided", &self.signature))
     }
 
-    /// What a client may have signed: with the path as it came or coded by the rules, a bucket with or without the slash
-    /// behind it, and with or without the headers that need no signature.
+    /// The strings that a client may have signed: with the path as sent or re-encoded, with or without a slash after a
+    /// bucket name, and with or without the headers that need no signature.
     fn strings_to_sign(&self, parts: &Parts, query: &Query, path: &str) -> Vec<String> {
         let mut paths = vec![path.to_owned()];
         let coded = encode(&decode_bytes(path), b"/");
@@ -192,7 +198,7 @@ impl Claim {
             paths.push(format!("{path}/"));
         }
         let all = amz_headers(parts, query, &[]);
-        let fewer = amz_headers(parts, query, &FREE_HEADERS);
+        let fewer = amz_headers(parts, query, &UNSIGNED_HEADERS);
         let mut headers = vec![all];
         if !headers.contains(&fewer) {
             headers.push(fewer);
@@ -201,7 +207,8 @@ impl Claim {
         let (md5, kind) = (entity("content-md5"), entity("content-type"));
         let dates = match &self.time {
             Time::Until(expires) => vec![expires.as_str()],
-            // The date is among the other headers then; some (boto3) write it here as well.
+            // `x-amz-date` is signed with the other headers, so this line should be empty. Some clients (boto3) sign
+            // `Date` too.
             Time::Around(_) if parts.headers.contains_key("x-amz-date") => vec!["", entity("date")],
             Time::Around(date) => vec![date.as_str()],
         };
@@ -218,9 +225,9 @@ impl Claim {
     }
 }
 
-/// Whether the signature is the one of the text; takes the same time for every answer.
-pub(super) fn fits(signature: &str, text: &str, secret: &Secret) -> bool {
-    // Some make URLs without coding the plus signs, which then read as spaces.
+/// Whether `signature` is valid for `text`. The comparison takes constant time.
+pub(super) fn is_valid_signature(signature: &str, text: &str, secret: &Secret) -> bool {
+    // Some clients do not encode plus signs in URLs, which are then decoded as spaces.
     let Ok(signature) = base64_simd::STANDARD.decode_to_vec(signature.replace(' ', "+")) else {
         return false;
     };
@@ -228,7 +235,7 @@ pub(super) fn fits(signature: &str, text: &str, secret: &Secret) -> bool {
     mac.is_ok_and(|mac| mac.verify_slice(&signature).is_ok())
 }
 
-/// A line for every `x-amz-` header, and for every such parameter, since those count as headers.
+/// The canonical lines of all `x-amz-` headers, and of `x-amz-` query parameters, which count as headers.
 fn amz_headers(parts: &Parts, query: &Query, left_out: &[&str]) -> String {
     let mut lines: BTreeMap<String, String> = BTreeMap::new();
     let sent = parts.headers.keys().map(hyper::header::HeaderName::as_str);
@@ -252,7 +259,7 @@ fn amz_headers(parts: &Parts, query: &Query, left_out: &[&str]) -> String {
     lines.iter().map(|(name, value)| format!("{name}:{value}\n")).collect()
 }
 
-/// The parameters that are covered, in order and not coded, as they stand behind the path.
+/// The signed parameters, sorted and not encoded, as they follow the path in the string to sign.
 fn covered_parameters(query: &Query) -> String {
     let mut pairs: Vec<(&str, &str)> = query.iter().filter(|(name, _)| COVERED.contains(name)).collect();
     pairs.sort_by_key(|(name, _)| *name);
@@ -273,17 +280,17 @@ mod tests {
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
-    fn check(request: hyper::http::request::Builder, path: &str) -> Result<(), Fault> {
+    fn check(request: hyper::http::request::Builder, path: &str) -> Result<(), S3Error> {
         let (parts, ()) = request.body(()).unwrap().into_parts();
         let query = Query::parse(parts.uri.query().unwrap()).unwrap();
-        let claim = Claim::read(&query)?.unwrap();
-        claim.check_signature(&parts, &query, path, &Secret(SECRET.to_owned()))
+        let params = AuthParams::read(&query)?.unwrap();
+        params.check_signature(&parts, &query, path, &Secret(SECRET.to_owned()))
     }
 
     fn string_to_sign(request: hyper::http::request::Builder, path: &str) -> String {
-        let fault = check(request, path).unwrap_err();
-        assert_eq!(fault.code, Code::SignatureDoesNotMatch);
-        let (_, text) = fault
+        let error = check(request, path).unwrap_err();
+        assert_eq!(error.code, Code::SignatureDoesNotMatch);
+        let (_, text) = error
             .fields
             .into_iter()
             .find(|(name, _)| *name == "StringToSign")
@@ -294,7 +301,7 @@ mod tests {
     // The example of "Query string request authentication" in the S3 documentation, which has since renamed the bucket
     // and kept the signature.
     #[test]
-    fn documented_url() {
+    fn aws_presigned_url_example_verifies() {
         let url = "/photos/puppy.jpg?AWSAccessKeyId=AKIAIOSFODNN7EXAMPLE&Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D\
                    &Expires=1175139620";
         let path = "/johnsmith/photos/puppy.jpg";
@@ -309,23 +316,26 @@ mod tests {
 
     // The examples of "REST authentication" in the same documentation, with the old name of the bucket and the new one.
     #[test]
-    fn documented_requests() {
+    fn aws_authorization_header_examples_verify() {
         let check = |path: &str, signature: &str, date: &str| {
             let request = Request::get("/photos/puppy.jpg").header("date", date).body(()).unwrap();
             let (parts, ()) = request.into_parts();
-            let claim = Claim::in_header(&format!("AKIAIOSFODNN7EXAMPLE:{signature}"), &parts)?;
-            claim.check_time(WallTime::from_seconds(1_175_024_202))?;
-            claim.check_signature(&parts, &Query::default(), path, &Secret(SECRET.to_owned()))
+            let params = AuthParams::in_header(&format!("AKIAIOSFODNN7EXAMPLE:{signature}"), &parts)?;
+            params.check_time(WallTime::from_seconds(1_175_024_202))?;
+            params.check_signature(&parts, &Query::default(), path, &Secret(SECRET.to_owned()))
         };
         let (date, signature) = ("Tue, 27 Mar 2007 19:36:42 +0000", "bWq2s1WEIj+Ydj0vQ697zp+IXMU=");
         assert_eq!(check("/johnsmith/photos/puppy.jpg", signature, date), Ok(()));
         let renamed = "/awsexamplebucket1/photos/puppy.jpg";
         assert_eq!(check(renamed, "qgk2+6Sv9/oM7G3qLEjTH1a1l1g=", date), Ok(()));
-        let refusal = |path, date| check(path, signature, date).unwrap_err().code;
-        assert_eq!(refusal(renamed, date), Code::SignatureDoesNotMatch);
+        let error_code = |path, date| check(path, signature, date).unwrap_err().code;
+        assert_eq!(error_code(renamed, date), Code::SignatureDoesNotMatch);
         let late = "Tue, 27 Mar 2007 19:52:42 +0000";
-        assert_eq!(refusal("/johnsmith/photos/puppy.jpg", late), Code::RequestTimeTooSkewed);
-        assert_eq!(refusal("/johnsmith/photos/puppy.jpg", "soon"), Code::AccessDenied);
+        assert_eq!(
+            error_code("/johnsmith/photos/puppy.jpg", late),
+            Code::RequestTimeTooSkewed
+        );
+        assert_eq!(error_code("/johnsmith/photos/puppy.jpg", "soon"), Code::AccessDenied);
     }
 
     #[test]

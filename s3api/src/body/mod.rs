@@ -1,10 +1,11 @@
-//! The incoming body of a write: a stream that is hashed as it passes and ends in a proof or an error.
+//! The incoming body of a write: a stream that is hashed as it is read, and ends with its digests or an error.
 //!
-//! The front door wraps what arrives on the wire in a [`Body`]. A store pulls it piece by piece, at its own speed:
-//! nothing is read from the socket that nobody asked for. Length, MD5, checksums, payload hash and chunk signatures are
-//! verified *before* the end is reported: a body that is cut short or altered yields an error in place of
-//! [`Piece::End`]. A store that commits only on [`Piece::End`] therefore stores nothing that was not sent, and it
-//! has no other way to come by the [`Digests`] that a commit needs. The same is true of [`Body::block`] and [`Body::end`].
+//! The S3 server wraps the request body in a [`Body`], and a store pulls from it at its own speed. Nothing is read from
+//! the socket until the store needs it.
+//!
+//! The length, MD5, checksums, payload hash and chunk signatures are verified *before* the end is reported. A truncated
+//! or altered body yields an error instead of [`BodyItem::End`] or the result of [`Body::end`]. These are the only sources
+//! of the [`Digests`] that a commit needs, so a store cannot commit data that the client did not send.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,7 +16,7 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 
-use crate::checksum::together::Participant;
+use crate::checksum::batch::BatchHasher;
 use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
 use crate::encryption::{BodyKey, CustomerKey, Encryption, Encryptor, StreamId, stored_size};
 use crate::error::StoreError;
@@ -23,14 +24,14 @@ use crate::object::hex;
 
 pub use crate::error::BodyError;
 
-/// Bytes as they come off the wire, with the framing of the transfer removed.
+/// The bytes of a request body, with the transfer framing removed.
 pub type ByteSource = Pin<Box<dyn Stream<Item = Result<Bytes, BodyError>> + Send>>;
 
-/// The bytes of an object on their way out. An error means that the rest cannot be had; the answer is then cut off.
+/// The bytes of an object that is being read. An error means that the rest is unavailable, and aborts the response.
 pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes, StoreError>> + Send>>;
 
-/// Up to this size blocks are hashed where they were read: a thread would take longer to wake up.
-const HASHED_AT_ONCE_BYTES: usize = 64 << 10;
+/// Blocks up to this size are hashed inline, because waking a hashing thread would take longer.
+const INLINE_HASH_MAX_BYTES: usize = 64 << 10;
 
 /// The incoming body of a write.
 pub struct Body {
@@ -39,23 +40,23 @@ pub struct Body {
     /// The SHA-256 that the key of a content-addressed object ends in.
     address: Option<[u8; 32]>,
     received: u64,
-    /// One for each algorithm that is needed, no matter what for.
+    /// One hasher for each algorithm that is needed for any purpose.
     hashers: Vec<Hasher>,
-    /// Hashes large blocks beside those of other bodies.
-    together: Option<Participant>,
-    /// What came and was not taken yet.
+    /// Hashes large blocks in batches with those of other bodies.
+    batch_hasher: Option<BatchHasher>,
+    /// Bytes that were received but not yet consumed.
     rest: Bytes,
-    /// The source has ended.
-    is_over: bool,
-    /// The algorithms that the client or the store asked for, the client's first.
-    asked: Vec<Algorithm>,
-    /// Applied to what was hashed: the store gets what it is to keep.
+    /// Whether the source has ended.
+    is_ended: bool,
+    /// The checksum algorithms that the client or the store requested, the client's first.
+    requested: Vec<Algorithm>,
+    /// Encrypts the bytes after they are hashed, so that the store receives only ciphertext.
     pub(crate) encryption: Option<Box<Encryption>>,
-    /// Of a part, whose upload says how it is encrypted.
+    /// The SSE-C key sent with a part. The part's upload determines how it is encrypted.
     pub(crate) customer_key: Option<CustomerKey>,
 }
 
-/// What the client announced about its body.
+/// The length and digests that the client declared for a body.
 #[derive(Default)]
 pub struct Expected {
     /// `Content-Length`, or `x-amz-decoded-content-length`.
@@ -65,12 +66,12 @@ pub struct Expected {
     /// The signed SHA-256, `x-amz-content-sha256`.
     pub sha256: Option<[u8; 32]>,
     /// The checksum algorithm and where its value is found.
-    pub checksum: Option<(Algorithm, Announced)>,
+    pub checksum: Option<(Algorithm, DeclaredChecksum)>,
 }
 
 /// Where the value of the announced checksum is found.
-pub enum Announced {
-    /// Nowhere: the client asks for the algorithm and leaves the computation to us.
+pub enum DeclaredChecksum {
+    /// There is no value: the client names only the algorithm, and the server computes the checksum.
     Nothing,
     /// In a header.
     Value(Checksum),
@@ -78,20 +79,26 @@ pub enum Announced {
     Trailer(TrailerReader),
 }
 
-/// Reads the text of the announced trailer after the end of the source; `None` if it did not come.
+#[doc(hidden)]
+pub use DeclaredChecksum as Announced;
+
+/// Returns the value of the declared trailer after the source has ended; `None` if the trailer is missing.
 pub type TrailerReader = Box<dyn FnOnce() -> Option<String> + Send>;
 
-/// What [`Body::next`] yields.
+/// A result of [`Body::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Piece {
-    /// The next bytes, at least one.
+pub enum BodyItem {
+    /// The next bytes, never empty.
     Data(Bytes),
-    /// The clean end: everything announced was verified.
+    /// The end of the body, whose declared length and digests have been verified.
     End(Digests),
 }
 
+#[doc(hidden)]
+pub use BodyItem as Piece;
+
 impl Body {
-    /// A body from the wire.
+    /// Creates a body that is verified against `expected`.
     pub fn new(source: ByteSource, expected: Expected) -> Body {
         let algorithm = expected
             .checksum
@@ -107,10 +114,10 @@ impl Body {
             address: None,
             received: 0,
             hashers,
-            together: None,
+            batch_hasher: None,
             rest: Bytes::new(),
-            is_over: false,
-            asked: Vec::new(),
+            is_ended: false,
+            requested: Vec::new(),
             encryption: None,
             customer_key: None,
         };
@@ -118,14 +125,14 @@ impl Body {
         body
     }
 
-    /// A body from memory, for tests and for what a store writes on its own.
+    /// Creates a body from memory, for tests and for a store's internal writes.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Body {
         let bytes = bytes.into();
         let size = bytes.len() as u64;
         Body::from_stream(stream_of([bytes]), size)
     }
 
-    /// A body from an object of a store, `size` bytes long.
+    /// Creates a body from a stored object of `size` bytes.
     pub fn from_stream(stream: ByteStream, size: u64) -> Body {
         let expected = Expected {
             size: Some(size),
@@ -134,23 +141,23 @@ impl Body {
         Body::new(Box::pin(FromStore(stream)), expected)
     }
 
-    /// The same body with a checksum that nobody announced a value for.
+    /// Replaces the declared checksum with one that is only computed, not verified. Call it before reading the body.
     #[must_use]
     pub fn asking_for(self, algorithm: Option<Algorithm>) -> Body {
-        let checksum = algorithm.map(|algorithm| (algorithm, Announced::Nothing));
+        let checksum = algorithm.map(|algorithm| (algorithm, DeclaredChecksum::Nothing));
         let expected = Expected {
             checksum,
             ..self.expected
         };
         Body {
-            together: self.together,
+            batch_hasher: self.batch_hasher,
             encryption: self.encryption,
             customer_key: self.customer_key,
             ..Body::new(self.source, expected).addressed(self.address)
         }
     }
 
-    /// The same body, which ends with an error unless its plaintext has this SHA-256.
+    /// Makes the body end with an error unless its plaintext has this SHA-256.
     #[must_use]
     pub(crate) fn addressed(mut self, address: Option<[u8; 32]>) -> Body {
         if address.is_some() {
@@ -159,22 +166,22 @@ impl Body {
         Body { address, ..self }
     }
 
-    /// The same body; what is large in it is hashed by threads of their own, beside other bodies.
+    /// Moves the hashing of large blocks to dedicated threads, which batch them with those of other bodies.
     #[must_use]
-    pub(crate) fn hashed_together(self) -> Body {
-        let together = Participant::new();
-        Body { together, ..self }
+    pub(crate) fn with_batch_hashing(self) -> Body {
+        let batch_hasher = BatchHasher::new();
+        Body { batch_hasher, ..self }
     }
 
-    /// The same body, encrypted if there is a key. Its length and digests are those of the plain bytes.
+    /// Encrypts the body if `key` is given. Its length and digests remain those of the plaintext.
     #[must_use]
     pub fn encrypted(self, key: Option<&BodyKey>) -> Body {
         let encryption = key.map(Encryption::whole).map(Box::new);
         Body { encryption, ..self }
     }
 
-    /// Names the stream of a body that is encrypted with [`Scheme::Gcm`](crate::encryption::Scheme::Gcm), and returns its key.
-    /// Returns `None` for any other body. Call it before the first piece is pulled.
+    /// Sets the stream ID of a body that is encrypted with [`Scheme::Gcm`](crate::encryption::Scheme::Gcm), and returns
+    /// its key. Returns `None` for any other body. Call it before reading the body.
     pub fn set_stream(&mut self, id: &StreamId) -> Option<&BodyKey> {
         self.encryption.as_mut()?.set_stream(id)
     }
@@ -184,26 +191,27 @@ impl Body {
         self.encryptor().map_or(size, |_| stored_size(size))
     }
 
-    /// The same body, of a part, with the key that the customer sent for it.
+    /// Attaches the SSE-C key that the client sent with a part.
     #[must_use]
     pub fn with_customer_key(self, customer_key: Option<CustomerKey>) -> Body {
         Body { customer_key, ..self }
     }
 
-    /// The length that the client announced. A store may refuse early by it; the end verifies it.
+    /// The length that the client declared. A store may use it to reject a write early. It is verified at the end of
+    /// the body.
     pub fn announced_size(&self) -> Option<u64> {
         self.expected.size
     }
 
-    /// The algorithm that the client named, if it named one.
+    /// The checksum algorithm that the client specified, if any.
     pub fn announced_algorithm(&self) -> Option<Algorithm> {
         self.expected.checksum.as_ref().map(|(algorithm, _)| *algorithm)
     }
 
-    /// Asks for one more checksum; only sensible before the first piece.
+    /// Requests an additional checksum. Call it before reading the body.
     pub fn also_compute(&mut self, algorithm: Algorithm) {
-        if !self.asked.contains(&algorithm) {
-            self.asked.push(algorithm);
+        if !self.requested.contains(&algorithm) {
+            self.requested.push(algorithm);
         }
         self.add_hasher(algorithm);
     }
@@ -214,8 +222,8 @@ impl Body {
         }
     }
 
-    /// The next piece. After [`Piece::End`] or an error the body is used up.
-    pub async fn next(&mut self) -> Result<Piece, BodyError> {
+    /// Reads the next bytes, or the end. The body must not be read again after [`BodyItem::End`] or an error.
+    pub async fn next(&mut self) -> Result<BodyItem, BodyError> {
         let (bytes, wanted) = match self.encryptor() {
             Some(encryptor) if !encryptor.is_drained() => {
                 let wanted = encryptor.wanted(1);
@@ -223,47 +231,48 @@ impl Body {
             }
             Some(_) | None => {
                 if !self.has_more().await? {
-                    return self.finish().map(Piece::End);
+                    return self.finish().map(BodyItem::End);
                 }
                 (std::mem::take(&mut self.rest), 0)
             }
         };
         self.hashers.iter_mut().for_each(|hasher| hasher.update(&bytes));
-        Ok(Piece::Data(self.encrypt(bytes, wanted, usize::MAX)))
+        Ok(BodyItem::Data(self.encrypt(bytes, wanted, usize::MAX)))
     }
 
-    /// The next `bytes` in one piece; fewer are the last, and behind these is [`Body::end`]. Large blocks are hashed while the
-    /// caller goes on, so a body that is taken in blocks has no [`Body::next`].
+    /// Reads the next `bytes` bytes as one block. A shorter block is the last, after which the caller must call
+    /// [`Body::end`]. Large blocks are hashed in the background, so calls must not be mixed with [`Body::next`].
     pub async fn block(&mut self, bytes: usize) -> Result<Bytes, BodyError> {
         let wanted = self.encryptor().map_or(bytes, |encryptor| encryptor.wanted(bytes));
         let block = self.fill(wanted).await?;
-        match &mut self.together {
+        match &mut self.batch_hasher {
             _ if block.is_empty() => {}
-            Some(together) if block.len() > HASHED_AT_ONCE_BYTES || together.is_away() => {
-                together.hash(&mut self.hashers, block.clone()).await;
+            Some(batch_hasher) if block.len() > INLINE_HASH_MAX_BYTES || batch_hasher.is_started() => {
+                batch_hasher.hash(&mut self.hashers, block.clone()).await;
             }
             Some(_) | None => self.hashers.iter_mut().for_each(|hasher| hasher.update(&block)),
         }
         Ok(self.encrypt(block, wanted, bytes))
     }
 
-    /// Whether nothing comes any more, as far as it was announced.
+    /// Whether all bytes have been returned, according to the declared length or the end of the source.
     pub fn is_taken(&self) -> bool {
         self.encryptor().map_or(self.is_read(), Encryptor::is_drained)
     }
 
-    /// Whether all plaintext has been read, as far as it was announced.
+    /// Whether all plaintext has been read, according to the declared length or the end of the source.
     fn is_read(&self) -> bool {
-        self.is_over || (self.rest.is_empty() && self.expected.size == Some(self.received))
+        self.is_ended || (self.rest.is_empty() && self.expected.size == Some(self.received))
     }
 
-    /// The clean end of a body that was taken in blocks: everything announced was verified.
+    /// Finishes a body that was read in blocks: verifies the declared length and digests, and returns the computed
+    /// ones.
     pub async fn end(mut self) -> Result<Digests, BodyError> {
         if self.has_more().await? || !self.is_taken() {
             return Err(BodyError::Incomplete);
         }
-        if let Some(together) = &mut self.together {
-            together.settle(&mut self.hashers).await;
+        if let Some(batch_hasher) = &mut self.batch_hasher {
+            batch_hasher.flush(&mut self.hashers).await;
         }
         self.finish()
     }
@@ -273,7 +282,7 @@ impl Body {
         while only.len() + block.len() < bytes && self.has_more().await? {
             let room = bytes - only.len() - block.len();
             let piece = self.rest.split_to(room.min(self.rest.len()));
-            if only.is_empty() && block.is_empty() && piece.len() <= HASHED_AT_ONCE_BYTES {
+            if only.is_empty() && block.is_empty() && piece.len() <= INLINE_HASH_MAX_BYTES {
                 only = piece;
                 continue;
             }
@@ -290,12 +299,12 @@ impl Body {
         Ok(if block.is_empty() { only } else { block.freeze() })
     }
 
-    /// Whether there are more bytes, which are then in `rest`.
+    /// Refills `rest` if it is empty, and returns whether any bytes are left.
     async fn has_more(&mut self) -> Result<bool, BodyError> {
-        while self.rest.is_empty() && !self.is_over {
+        while self.rest.is_empty() && !self.is_ended {
             match poll_fn(|cx| self.source.as_mut().poll_next(cx)).await {
                 Some(bytes) => self.rest = bytes?,
-                None => self.is_over = true,
+                None => self.is_ended = true,
             }
             self.received += self.rest.len() as u64;
             if self.expected.size.is_some_and(|size| self.received > size) {
@@ -323,9 +332,9 @@ impl Body {
         let mut pieces = Vec::new();
         loop {
             match self.next().await? {
-                Piece::Data(_) if self.received > limit_bytes => return Err(BodyError::TooLarge),
-                Piece::Data(bytes) => pieces.push(bytes),
-                Piece::End(digests) => return Ok((concat(pieces), digests)),
+                BodyItem::Data(_) if self.received > limit_bytes => return Err(BodyError::TooLarge),
+                BodyItem::Data(bytes) => pieces.push(bytes),
+                BodyItem::End(digests) => return Ok((concat(pieces), digests)),
             }
         }
     }
@@ -335,16 +344,16 @@ impl Body {
         if self.expected.size.is_some_and(|expected| expected != size) {
             return Err(BodyError::Incomplete);
         }
-        let sums: Vec<Checksum> = std::mem::take(&mut self.hashers)
+        let computed: Vec<Checksum> = std::mem::take(&mut self.hashers)
             .into_iter()
             .map(Hasher::finish)
             .collect();
-        let of = |algorithm| sums.iter().copied().find(|sum| sum.algorithm() == algorithm);
+        let of = |algorithm| computed.iter().copied().find(|sum| sum.algorithm() == algorithm);
         let signed = self.expected.sha256.map(Checksum::Sha256);
         if signed.is_some() && signed != of(Algorithm::Sha256) {
             return Err(BodyError::PayloadHashMismatch);
         }
-        // Only a body that was used up before has none.
+        // The MD5 is missing only if the body was already finished.
         let Some(Checksum::Md5(md5)) = of(Algorithm::Md5) else {
             return Err(BodyError::Incomplete);
         };
@@ -357,13 +366,15 @@ impl Body {
         if self.expected.md5.is_some_and(|expected| expected != md5) {
             return Err(BodyError::Md5Mismatch);
         }
-        let checksums = self.asked.iter().filter_map(|algorithm| of(*algorithm)).collect();
+        let checksums = self.requested.iter().filter_map(|algorithm| of(*algorithm)).collect();
         let encryption = self.encryption.take();
         let digests = Digests {
             size,
             md5: encryption.as_ref().map_or(md5, |encryption| encryption.tag(md5)),
             checksums,
-            encryption: encryption.map(|encryption| encryption.told).unwrap_or_default(),
+            encryption: encryption
+                .map(|encryption| encryption.response_headers)
+                .unwrap_or_default(),
         };
         self.verify_checksum(&digests)?;
         Ok(digests)
@@ -374,9 +385,9 @@ impl Body {
             return Ok(());
         };
         let expected = match announced {
-            Announced::Nothing => return Ok(()),
-            Announced::Value(value) => value,
-            Announced::Trailer(read) => read_trailer(algorithm, read)?,
+            DeclaredChecksum::Nothing => return Ok(()),
+            DeclaredChecksum::Value(value) => value,
+            DeclaredChecksum::Trailer(read) => read_trailer(algorithm, read)?,
         };
         if digests.checksum(algorithm) == Some(expected) {
             Ok(())
@@ -399,7 +410,7 @@ fn concat(pieces: Vec<Bytes>) -> Bytes {
     }
 }
 
-/// A stream of pieces that are in memory.
+/// Creates a stream from chunks in memory.
 pub fn stream_of(pieces: impl IntoIterator<Item = Bytes>) -> ByteStream {
     Box::pin(Pieces(pieces.into_iter().collect()))
 }

@@ -20,13 +20,13 @@ async fn a_clean_end_gives_digests() {
 }
 
 #[tokio::test]
-async fn blocks_are_the_same_bytes_with_the_same_digests() {
+async fn reading_in_blocks_yields_the_same_bytes_and_digests() {
     let bytes: Bytes = (0..300_000_u32).map(|place| (place >> 3) as u8).collect();
     let whole = Body::from_bytes(bytes.clone()).collect(1 << 20).await.unwrap();
     for (piece, block) in [(7_000, 100_000), (300_000, 100_000), (70_000, 65_000), (100, 400_000)] {
         let body = |size| {
             let pieces: Vec<Bytes> = bytes.chunks(piece).map(Bytes::copy_from_slice).collect();
-            Body::from_stream(stream_of(pieces), size).hashed_together()
+            Body::from_stream(stream_of(pieces), size).with_batch_hashing()
         };
         let (mut taken, mut left) = (Vec::new(), body(300_000));
         while !left.is_taken() {
@@ -42,7 +42,7 @@ async fn blocks_are_the_same_bytes_with_the_same_digests() {
 }
 
 #[tokio::test]
-async fn what_was_announced_must_be_true() {
+async fn body_that_differs_from_its_declared_size_or_digests_fails() {
     let size = |size| Expected {
         size: Some(size),
         ..Expected::default()
@@ -53,7 +53,7 @@ async fn what_was_announced_must_be_true() {
     };
     let good = Checksum::of(Algorithm::Sha1, b"hello");
     let bad = Checksum::of(Algorithm::Sha1, b"hallo");
-    let trailer = |text: Option<String>| Announced::Trailer(Box::new(move || text));
+    let trailer = |text: Option<String>| DeclaredChecksum::Trailer(Box::new(move || text));
     assert_eq!(drain(size(6), b"hello").await, Err(BodyError::Incomplete));
     assert_eq!(drain(size(4), b"hello").await, Err(BodyError::TooLong));
     let md5 = Expected {
@@ -61,11 +61,11 @@ async fn what_was_announced_must_be_true() {
         ..Expected::default()
     };
     assert_eq!(drain(md5, b"hello").await, Err(BodyError::Md5Mismatch));
-    assert!(drain(checksum(Announced::Nothing), b"hello").await.is_ok());
-    assert!(drain(checksum(Announced::Value(good)), b"hello").await.is_ok());
+    assert!(drain(checksum(DeclaredChecksum::Nothing), b"hello").await.is_ok());
+    assert!(drain(checksum(DeclaredChecksum::Value(good)), b"hello").await.is_ok());
     assert!(drain(checksum(trailer(Some(good.to_base64()))), b"hello").await.is_ok());
     let mismatch = Err(BodyError::ChecksumMismatch(Algorithm::Sha1));
-    assert_eq!(drain(checksum(Announced::Value(bad)), b"hello").await, mismatch);
+    assert_eq!(drain(checksum(DeclaredChecksum::Value(bad)), b"hello").await, mismatch);
     assert_eq!(
         drain(checksum(trailer(Some(bad.to_base64()))), b"hello").await,
         mismatch
@@ -103,7 +103,7 @@ async fn authenticated_bodies_fill_every_block_and_decrypt() {
             (None, 100_000),
             (Some(size), 9_999),
         ] {
-            let (mut blocks, mut body) = (Vec::new(), body(announced).hashed_together());
+            let (mut blocks, mut body) = (Vec::new(), body(announced).with_batch_hashing());
             while !body.is_taken() {
                 blocks.push(body.block(block).await.unwrap());
             }

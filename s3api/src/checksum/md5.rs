@@ -1,7 +1,7 @@
-//! MD5, of one stream and of several side by side.
+//! MD5 of a single stream, and of several streams in parallel with SIMD.
 //!
-//! Each step of MD5 needs the result of the one before, so that a single stream leaves most of a core idle. A vector takes the
-//! same step of several streams at once: eight streams take little longer than two.
+//! Each step of MD5 depends on the previous one, so a single stream leaves most of a core idle. A vector instruction
+//! performs the same step for several streams at once: eight streams take little longer than two.
 
 use std::array::from_fn;
 use std::hint::black_box;
@@ -10,15 +10,15 @@ use std::ops::{Add, BitAnd, BitOr, BitXor, Not};
 
 use fearless_simd::{Level, Simd, SimdBase, SimdCombine as _, SimdInto as _, dispatch, u32x4, u32x8};
 
-/// The most streams that are hashed side by side.
+/// The maximum number of streams that are hashed in parallel.
 pub(super) const LANES: usize = 8;
 const BLOCK_BYTES: usize = 64;
 
 type Block = [u8; BLOCK_BYTES];
 type State = [u32; 4];
 
-/// An array with one value for each number. In a program that is optimised for size, the compiler leaves loops as they are, and
-/// keeps their vectors in memory: eight streams would take half as long again.
+/// Builds an array by repeating an expression for each number. When optimising for size, the compiler does not unroll
+/// loops and keeps their vectors in memory, which would make eight streams take 50% longer.
 macro_rules! unrolled {
     ($name:ident in [$($number:literal)*] => $value:expr) => {
         [$({
@@ -28,35 +28,35 @@ macro_rules! unrolled {
     };
 }
 
-/// A running MD5.
+/// An incremental MD5 computation.
 #[derive(Clone)]
 pub(super) struct Md5 {
     state: State,
-    taken_bytes: u64,
-    /// The last bytes, which do not fill a block yet.
-    begun: Block,
+    input_bytes: u64,
+    /// The trailing input that does not fill a block yet.
+    partial: Block,
 }
 
 impl Md5 {
     pub(super) fn new() -> Md5 {
         Md5 {
             state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476],
-            taken_bytes: 0,
-            begun: [0; BLOCK_BYTES],
+            input_bytes: 0,
+            partial: [0; BLOCK_BYTES],
         }
     }
 
-    /// Takes the next bytes.
+    /// Hashes the next bytes.
     pub(super) fn update(&mut self, bytes: &[u8]) {
         let (blocks, rest) = self.complete(bytes);
         compress(&mut self.state, blocks);
-        self.begin(rest);
+        self.buffer(rest);
     }
 
-    /// The MD5 of what was taken.
+    /// Returns the MD5 of all input.
     pub(super) fn finish(mut self) -> [u8; 16] {
-        let bits = self.taken_bytes.wrapping_mul(8).to_le_bytes();
-        let zeros = (2 * BLOCK_BYTES - 1 - bits.len() - self.begun_bytes()) % BLOCK_BYTES;
+        let bits = self.input_bytes.wrapping_mul(8).to_le_bytes();
+        let zeros = (2 * BLOCK_BYTES - 1 - bits.len() - self.partial_bytes()) % BLOCK_BYTES;
         self.update(&[0x80]);
         self.update(&[0; BLOCK_BYTES][..zeros]);
         self.update(&bits);
@@ -69,33 +69,33 @@ impl Md5 {
         digest
     }
 
-    fn begun_bytes(&self) -> usize {
-        usize::try_from(self.taken_bytes % BLOCK_BYTES as u64).expect("a block is small")
+    fn partial_bytes(&self) -> usize {
+        usize::try_from(self.input_bytes % BLOCK_BYTES as u64).expect("the remainder is below the block size")
     }
 
-    /// Completes the block that was begun. The whole blocks behind it are the caller's to take, and the rest is for
-    /// [`Md5::begin`].
+    /// Completes the partial block. Returns the following full blocks, which the caller must compress, and the
+    /// remainder, which it must then pass to [`Md5::buffer`].
     fn complete<'a>(&mut self, bytes: &'a [u8]) -> (&'a [Block], &'a [u8]) {
-        let missing = (BLOCK_BYTES - self.begun_bytes()) % BLOCK_BYTES;
+        let missing = (BLOCK_BYTES - self.partial_bytes()) % BLOCK_BYTES;
         let (first, others) = bytes.split_at(missing.min(bytes.len()));
-        self.begin(first);
+        self.buffer(first);
         if missing > 0 && first.len() == missing {
-            compress(&mut self.state, &[self.begun]);
+            compress(&mut self.state, &[self.partial]);
         }
         let (blocks, rest) = others.as_chunks();
-        self.taken_bytes += (others.len() - rest.len()) as u64;
+        self.input_bytes += (others.len() - rest.len()) as u64;
         (blocks, rest)
     }
 
-    /// Keeps bytes that do not fill a block.
-    fn begin(&mut self, bytes: &[u8]) {
-        let begun = self.begun_bytes();
-        self.begun[begun..begun + bytes.len()].copy_from_slice(bytes);
-        self.taken_bytes += bytes.len() as u64;
+    /// Appends bytes to the partial block.
+    fn buffer(&mut self, bytes: &[u8]) {
+        let partial = self.partial_bytes();
+        self.partial[partial..partial + bytes.len()].copy_from_slice(bytes);
+        self.input_bytes += bytes.len() as u64;
     }
 }
 
-/// Takes the next bytes of each stream.
+/// Hashes the next bytes of each stream.
 pub(super) fn update_all<'a>(streams: impl Iterator<Item = (&'a mut Md5, &'a [u8])>) {
     let mut lanes: Vec<Lane<'_>> = streams
         .map(|(md5, bytes)| {
@@ -110,7 +110,7 @@ pub(super) fn update_all<'a>(streams: impl Iterator<Item = (&'a mut Md5, &'a [u8
         let Some(count) = busy.iter().map(|lane| lane.blocks.len()).min() else {
             break;
         };
-        // Lanes that are left over do the same as others, for nothing.
+        // Spare lanes duplicate other lanes, and their results are discarded.
         let lane = |number: usize| &busy[number % busy.len()];
         let blocks: [&[Block]; LANES] = from_fn(|number| &lane(number).blocks[..count]);
         let mut states: [State; LANES] = from_fn(|number| lane(number).md5.state);
@@ -124,61 +124,68 @@ pub(super) fn update_all<'a>(streams: impl Iterator<Item = (&'a mut Md5, &'a [u8
             lane.blocks = &lane.blocks[count..];
         }
     }
-    lanes.into_iter().for_each(|lane| lane.md5.begin(lane.rest));
+    lanes.into_iter().for_each(|lane| lane.md5.buffer(lane.rest));
 }
 
-/// A stream among others.
+/// The pending input of one stream in a batch.
 struct Lane<'a> {
     md5: &'a mut Md5,
     blocks: &'a [Block],
     rest: &'a [u8],
 }
 
-/// Hidden from the compiler, which would add each of them last: after the result of the step before instead of while it waits for that.
+/// Hides the constants from the optimiser. It would otherwise add each constant last, on the critical path, instead of
+/// while the previous step is still executing.
 fn constants() -> &'static [u32; 64] {
     black_box(&CONSTANTS)
 }
 
-/// Blocks of one stream.
+/// Compresses blocks of one stream.
 fn compress(state: &mut State, blocks: &[Block]) {
     let constants = constants();
     let mut words = state.map(Wrapping);
     for block in blocks {
-        words = mixed(words, &words_of(block).map(Wrapping), constants);
+        words = compress_block(words, &words_of(block).map(Wrapping), constants);
     }
     *state = words.map(|word| word.0);
 }
 
-/// As many blocks of each of the first four streams.
+/// Compresses the same number of blocks from each of the first four streams.
 fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block]; LANES]) {
     let constants = constants();
     simd.vectorize(
         #[inline(always)]
         || {
             let mut vectors: [u32x4<S>; 4] = from_fn(|word| u32x4::from_fn(simd, |lane| states[lane][word]));
-            #[expect(clippy::needless_range_loop, reason = "it is a place in the blocks of each lane")]
+            #[expect(
+                clippy::needless_range_loop,
+                reason = "the index applies to the blocks of every lane"
+            )]
             for place in 0..blocks[0].len() {
-                let words = side_by_side(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
-                vectors = mixed(vectors, &words, constants);
+                let words = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
+                vectors = compress_block(vectors, &words, constants);
             }
             store(&vectors, states);
         },
     );
 }
 
-/// As many blocks of each stream.
+/// Compresses the same number of blocks from each of the eight streams.
 fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block]; LANES]) {
     let constants = constants();
     simd.vectorize(
         #[inline(always)]
         || {
             let mut vectors: [u32x8<S>; 4] = from_fn(|word| u32x8::from_fn(simd, |lane| states[lane][word]));
-            #[expect(clippy::needless_range_loop, reason = "it is a place in the blocks of each lane")]
+            #[expect(
+                clippy::needless_range_loop,
+                reason = "the index applies to the blocks of every lane"
+            )]
             for place in 0..blocks[0].len() {
-                let low = side_by_side(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
-                let high = side_by_side(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][place]));
+                let low = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
+                let high = transpose(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][place]));
                 let words = unrolled!(word in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15] => low[word].combine(high[word]));
-                vectors = mixed(vectors, &words, constants);
+                vectors = compress_block(vectors, &words, constants);
             }
             store(&vectors, states);
         },
@@ -192,9 +199,9 @@ fn store<S: Simd, V: SimdBase<S, Element = u32>>(vectors: &[V; 4], states: &mut 
     }
 }
 
-/// The words of four blocks: the first of each, the second of each, and so on.
+/// Transposes four blocks: vector `i` holds word `i` of each block.
 #[inline(always)]
-fn side_by_side<S: Simd>(simd: S, blocks: [&Block; 4]) -> [u32x4<S>; 16] {
+fn transpose<S: Simd>(simd: S, blocks: [&Block; 4]) -> [u32x4<S>; 16] {
     let mut words = [u32x4::splat(simd, 0); 16];
     let (quarters, _) = words.as_chunks_mut();
     unrolled!(number in [0 1 2 3] => {
@@ -217,7 +224,7 @@ fn words_of<const COUNT: usize>(bytes: &[u8]) -> [u32; COUNT] {
     from_fn(|word| u32::from_le_bytes(words[word]))
 }
 
-/// One word of a stream, or of several streams.
+/// One 32-bit word of a single stream, or a vector with one word per stream.
 trait Words:
     Copy + Add<Output = Self> + BitAnd<Output = Self> + BitOr<Output = Self> + BitXor<Output = Self> + Not<Output = Self>
 {
@@ -322,7 +329,8 @@ const CONSTANTS: [u32; 64] = [
     0xeb86_d391,
 ];
 
-// What differs between the rounds. `a` comes with all that does not need the step before, whose result is `b`.
+// The functions of the four rounds. `b` is the result of the previous step, and `a` includes all terms that do not
+// depend on it.
 
 #[inline(always)]
 fn f<W: Words>(a: W, b: W, c: W, d: W) -> W {
@@ -344,9 +352,9 @@ fn i<W: Words>(a: W, b: W, c: W, d: W) -> W {
     a + (c ^ (b | !d))
 }
 
-/// The state after one block.
+/// Compresses one block, and returns the new state.
 #[inline(always)]
-fn mixed<W: Words>(state: [W; 4], words: &[W; 16], constants: &[u32; 64]) -> [W; 4] {
+fn compress_block<W: Words>(state: [W; 4], words: &[W; 16], constants: &[u32; 64]) -> [W; 4] {
     let [mut a, mut b, mut c, mut d] = state;
     macro_rules! steps {
         ($mix:ident, $first:literal, $words:expr, $rotations:expr) => {

@@ -1,7 +1,7 @@
-//! The checksums of S3: values, their text, running computation and the combination of parts.
+//! The checksums of S3: their values, text forms, incremental computation, and combination across parts.
 
+pub(crate) mod batch;
 mod md5;
-pub(crate) mod together;
 
 use std::hash::Hasher as _;
 
@@ -19,7 +19,7 @@ pub enum Algorithm {
     Crc32,
     /// CRC-32C (Castagnoli).
     Crc32c,
-    /// CRC-64/NVME; what S3 computes when the client names none.
+    /// CRC-64/NVME, the default if the client specifies no algorithm.
     Crc64Nvme,
     /// SHA-1.
     Sha1,
@@ -62,38 +62,38 @@ pub enum Checksum {
     Xxhash128(u128),
 }
 
-/// What a checksum of an object in parts covers.
+/// What the checksum of a multipart object covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ChecksumKind {
     /// The bytes of the object.
     FullObject,
-    /// The checksums of its parts, one after the other.
+    /// The concatenated checksums of the parts.
     Composite,
 }
 
 /// The checksum of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectChecksum {
-    /// The value; for [`ChecksumKind::Composite`] the client sees it with `-` and the number of parts behind it.
+    /// The value. For [`ChecksumKind::Composite`], responses append `-` and the number of parts.
     pub value: Checksum,
-    /// What it covers.
+    /// What the checksum covers.
     pub kind: ChecksumKind,
 }
 
-/// What was computed over a body while it passed by. Only a body that ended cleanly has digests.
+/// The length and hashes of a body. They exist only for a body that ended without an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digests {
-    /// Its length in bytes.
+    /// The length in bytes.
     pub size: u64,
-    /// Its MD5, or what stands for it where S3 does not show the MD5 of what is encrypted.
+    /// The MD5 or, for SSE-KMS and SSE-C, a keyed hash of it, because S3 does not reveal the MD5 of such objects.
     pub md5: [u8; 16],
-    /// The checksum that the client asked for (CRC64NVME if it named none) and those the store asked for.
+    /// The checksum that the client requested (CRC64NVME by default), followed by those that the store requested.
     pub checksums: Vec<Checksum>,
-    /// Of a part: how it is encrypted, as headers.
+    /// For a part, the response headers that describe its encryption.
     pub encryption: Vec<(&'static str, String)>,
 }
 
-/// A computation in progress.
+/// An incremental checksum computation.
 #[derive(Clone)]
 pub struct Hasher(State);
 
@@ -110,7 +110,7 @@ enum State {
 }
 
 impl Algorithm {
-    /// All of them.
+    /// All algorithms.
     pub const ALL: [Algorithm; 10] = [
         Algorithm::Crc32,
         Algorithm::Crc32c,
@@ -124,7 +124,7 @@ impl Algorithm {
         Algorithm::Xxhash128,
     ];
 
-    /// Its name, the header or trailer with its value, and the element of a document with its value.
+    /// The algorithm's name, and the header and the XML element that carry its value.
     const fn texts(self) -> [&'static str; 3] {
         match self {
             Algorithm::Crc32 => ["CRC32", "x-amz-checksum-crc32", "ChecksumCRC32"],
@@ -140,32 +140,32 @@ impl Algorithm {
         }
     }
 
-    /// Its name in `x-amz-checksum-algorithm`.
+    /// The name in `x-amz-checksum-algorithm`.
     pub const fn name(self) -> &'static str {
         let [name, _, _] = self.texts();
         name
     }
 
-    /// The algorithm of that name, in any case.
+    /// Parses a name, ignoring case.
     pub fn parse(name: &str) -> Option<Algorithm> {
         Algorithm::ALL
             .into_iter()
             .find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
     }
 
-    /// The header or trailer that carries its value.
+    /// The header or trailer that carries the checksum.
     pub const fn header(self) -> &'static str {
         let [_, header, _] = self.texts();
         header
     }
 
-    /// The element that carries its value in a document.
+    /// The XML element that carries the checksum.
     pub const fn element(self) -> &'static str {
         let [_, _, element] = self.texts();
         element
     }
 
-    /// What it covers in an object of several parts unless the client says otherwise.
+    /// The checksum type of a multipart upload that does not specify one.
     pub fn default_kind(self) -> ChecksumKind {
         if self == Algorithm::Crc64Nvme {
             ChecksumKind::FullObject
@@ -174,8 +174,8 @@ impl Algorithm {
         }
     }
 
-    /// Whether S3 offers it with this coverage in an object of several parts: only CRCs combine to one of the whole object,
-    /// and CRC64NVME has no other.
+    /// Whether S3 supports this checksum type for multipart uploads. Only CRCs can be combined into a full-object
+    /// checksum, and CRC64NVME supports no other type.
     pub fn offers(self, kind: ChecksumKind) -> bool {
         match self {
             Algorithm::Crc64Nvme => kind == ChecksumKind::FullObject,
@@ -208,7 +208,7 @@ impl Algorithm {
 }
 
 impl Hasher {
-    /// Takes the next bytes.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.0 {
             State::Crc(_, digest) => digest.update(bytes),
@@ -222,7 +222,7 @@ impl Hasher {
         }
     }
 
-    /// The MD5, if it is one.
+    /// The MD5 state, if this hasher computes MD5.
     fn md5(&mut self) -> Option<&mut Md5> {
         match &mut self.0 {
             State::Md5(md5) => Some(md5),
@@ -252,7 +252,7 @@ impl Hasher {
         }
     }
 
-    /// The checksum of what was taken.
+    /// Returns the checksum of all input.
     pub fn finish(self) -> Checksum {
         match self.0 {
             State::Crc(kind, digest) => kind.value(digest.finalize()),
@@ -309,7 +309,7 @@ impl Checksum {
         hasher.finish()
     }
 
-    /// Its algorithm.
+    /// The algorithm of this checksum.
     pub fn algorithm(&self) -> Algorithm {
         match self {
             Checksum::Crc32(_) => Algorithm::Crc32,
@@ -325,7 +325,7 @@ impl Checksum {
         }
     }
 
-    /// Its bytes, most significant first.
+    /// The value in big-endian byte order.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
             Checksum::Crc32(value) | Checksum::Crc32c(value) => value.to_be_bytes().to_vec(),
@@ -340,12 +340,12 @@ impl Checksum {
         }
     }
 
-    /// Its text on the wire.
+    /// The value in Base64, as in headers and XML.
     pub fn to_base64(&self) -> String {
         base64_simd::STANDARD.encode_to_string(self.to_bytes())
     }
 
-    /// Reads the text on the wire; `None` if it is not base64 of the right length.
+    /// Parses a value; `None` if it is not Base64 of the algorithm's length.
     pub fn from_base64(algorithm: Algorithm, text: &str) -> Option<Checksum> {
         let bytes = base64_simd::STANDARD.decode_to_vec(text).ok()?;
         Some(match algorithm {
@@ -375,7 +375,7 @@ impl Checksum {
     }
 }
 
-/// Arrays of up to 32 bytes are what `serde` knows.
+/// Serialises 64 bytes as two halves, because `serde` supports arrays of at most 32 elements.
 mod halves {
     use std::array::from_fn;
 
@@ -393,7 +393,7 @@ mod halves {
 }
 
 impl ObjectChecksum {
-    /// The text on the wire; `parts` is the number of parts of the object.
+    /// Formats the checksum for a response. `parts` is the object's number of parts.
     pub fn to_text(&self, parts: usize) -> String {
         match self.kind {
             ChecksumKind::FullObject => self.value.to_base64(),
@@ -402,13 +402,13 @@ impl ObjectChecksum {
     }
 }
 
-/// The checksum in a text that [`ObjectChecksum::to_text`] may have written.
+/// Removes the part count that [`ObjectChecksum::to_text`] may have appended.
 pub(crate) fn without_parts(text: &str) -> &str {
     text.split_once('-').map_or(text, |(value, _)| value)
 }
 
 impl ChecksumKind {
-    /// Its name in `x-amz-checksum-type`.
+    /// The name in `x-amz-checksum-type`.
     pub fn name(self) -> &'static str {
         match self {
             ChecksumKind::FullObject => "FULL_OBJECT",
@@ -416,7 +416,7 @@ impl ChecksumKind {
         }
     }
 
-    /// The kind of that name.
+    /// The inverse of [`name`](Self::name).
     pub fn parse(name: &str) -> Option<ChecksumKind> {
         [ChecksumKind::FullObject, ChecksumKind::Composite]
             .into_iter()
@@ -433,7 +433,7 @@ impl Digests {
             .find(|checksum| checksum.algorithm() == algorithm)
     }
 
-    /// The checksum to keep with an object that came in one piece: the one the client asked for.
+    /// The checksum to store with a single-part object: the one that the client requested.
     pub fn object_checksum(&self) -> Option<ObjectChecksum> {
         self.checksums.first().map(|&value| ObjectChecksum {
             value,

@@ -1,15 +1,15 @@
-//! Checksums are those that others compute.
+//! Tests of checksums against independent implementations.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use proptest::collection::vec as vectors;
 use proptest::prelude::{Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use super::together::Participant;
+use super::batch::BatchHasher;
 use super::*;
 
-/// What `awscrt` 0.38 and Python's `hashlib` say of nothing, of nine digits, and of all bytes eight times over, which is
-/// long enough for every path of XXH3.
+/// The results of `awscrt` 0.38 and Python's `hashlib` for the empty input, for nine digits, and for all byte values
+/// repeated eight times. The last input is long enough to reach every code path of XXH3.
 const KNOWN: [(Algorithm, [&str; 3]); 10] = [
     (Algorithm::Crc32, ["AAAAAA==", "y/Q5Jg==", "n17dWA=="]),
     (Algorithm::Crc32c, ["AAAAAA==", "4waSgw==", "XzKLMQ=="]),
@@ -59,21 +59,21 @@ const KNOWN: [(Algorithm, [&str; 3]); 10] = [
 ];
 
 #[test]
-fn known_values() {
+fn checksums_match_reference_values() {
     assert_eq!(KNOWN.map(|(algorithm, _)| algorithm), Algorithm::ALL);
     let all: Vec<u8> = (0..=255).collect();
     for (algorithm, values) in KNOWN {
         let of = |bytes: &[u8]| Checksum::of(algorithm, bytes).to_base64();
         assert_eq!([of(b""), of(b"123456789"), of(&all.repeat(8))], values);
-        // How a body is cut does not matter.
+        // The result must not depend on how the input is split.
         let mut hasher = algorithm.hasher();
-        all.repeat(8).chunks(7).for_each(|piece| hasher.update(piece));
+        all.repeat(8).chunks(7).for_each(|chunk| hasher.update(chunk));
         assert_eq!(hasher.finish().to_base64(), values[2]);
     }
 }
 
 #[test]
-fn names_are_made_alike() {
+fn header_and_element_names_follow_the_algorithm_name() {
     for algorithm in Algorithm::ALL {
         let name = algorithm.name();
         assert_eq!(algorithm.header(), format!("x-amz-checksum-{}", name.to_lowercase()));
@@ -83,7 +83,7 @@ fn names_are_made_alike() {
 
 proptest! {
     #[test]
-    fn a_checksum_is_read_as_it_was_written(data in any::<Vec<u8>>(), cut in any::<usize>()) {
+    fn checksum_round_trips_through_base64(data in any::<Vec<u8>>(), cut in any::<usize>()) {
         for algorithm in Algorithm::ALL {
             let checksum = Checksum::of(algorithm, &data);
             let text = checksum.to_base64();
@@ -94,7 +94,7 @@ proptest! {
 }
 
 #[test]
-fn wrong_lengths_are_refused() {
+fn checksum_of_the_wrong_length_is_rejected() {
     for algorithm in Algorithm::ALL {
         assert_eq!(Checksum::from_base64(algorithm, "AAA="), None);
         assert_eq!(Checksum::from_base64(algorithm, "?"), None);
@@ -113,7 +113,7 @@ proptest! {
     }
 
     #[test]
-    fn a_checksum_over_parts_is_read_without_their_number(data in any::<Vec<u8>>(), parts in 1..10_000_usize) {
+    fn composite_checksum_parses_after_removing_its_part_count(data in any::<Vec<u8>>(), parts in 1..10_000_usize) {
         for (algorithm, kind) in Algorithm::ALL.into_iter().zip([ChecksumKind::FullObject, ChecksumKind::Composite].into_iter().cycle()) {
             let value = Checksum::of(algorithm, &data);
             let text = ObjectChecksum { value, kind }.to_text(parts);
@@ -122,7 +122,7 @@ proptest! {
     }
 }
 
-/// Lengths around those at which MD5 begins a block, and others.
+/// Generates inputs, many with lengths near MD5's block and padding boundaries, each with a chunk size.
 fn streams(most: usize) -> impl Strategy<Value = Vec<(Vec<u8>, usize)>> {
     let length = prop_oneof![0..200_usize, 54..66_usize, 118..130_usize, 1_000..5_000_usize];
     let stream =
@@ -136,36 +136,36 @@ fn md5_of(bytes: &[u8]) -> [u8; 16] {
 
 proptest! {
     #[test]
-    fn md5_is_the_same_alone_and_beside_others(streams in streams(2 * md5::LANES + 1)) {
+    fn md5_is_the_same_for_single_and_batched_streams(streams in streams(2 * md5::LANES + 1)) {
         let mut hashers = vec![Md5::new(); streams.len()];
-        let mut pieces: Vec<_> = streams.iter().map(|(bytes, step)| bytes.chunks(*step)).collect();
-        while pieces.iter().any(|pieces| pieces.len() > 0) {
-            let next = pieces.iter_mut().map(|pieces| pieces.next().unwrap_or_default());
+        let mut chunks: Vec<_> = streams.iter().map(|(bytes, step)| bytes.chunks(*step)).collect();
+        while chunks.iter().any(|chunks| chunks.len() > 0) {
+            let next = chunks.iter_mut().map(|chunks| chunks.next().unwrap_or_default());
             md5::update_all(hashers.iter_mut().zip(next));
         }
         for ((bytes, step), hasher) in streams.iter().zip(hashers) {
             let mut alone = Md5::new();
-            bytes.chunks(*step).for_each(|piece| alone.update(piece));
+            bytes.chunks(*step).for_each(|chunk| alone.update(chunk));
             prop_assert_eq!([hasher.finish(), alone.finish()], [md5_of(bytes); 2]);
         }
     }
 }
 
 #[tokio::test]
-async fn bodies_that_are_hashed_together_keep_their_checksums() {
+async fn batch_hashing_gives_each_body_its_own_checksums() {
     let body = |number: u8| async move {
         let algorithms = [Algorithm::Md5, Algorithm::Sha256, Algorithm::Crc64Nvme];
         let bytes = Bytes::from(vec![number; 50_000 + 10_000 * usize::from(number)]);
-        let mut together = Participant::new().unwrap();
+        let mut batch_hasher = BatchHasher::new().unwrap();
         let mut hashers = algorithms.map(Algorithm::hasher).to_vec();
         for from in (0..bytes.len()).step_by(30_000) {
-            together
+            batch_hasher
                 .hash(&mut hashers, bytes.slice(from..bytes.len().min(from + 30_000)))
                 .await;
-            // Others go on, and this one may be late.
+            // Interleave the bodies, so that some fall behind.
             tokio::task::yield_now().await;
         }
-        together.settle(&mut hashers).await;
+        batch_hasher.flush(&mut hashers).await;
         let found: Vec<Checksum> = hashers.into_iter().map(Hasher::finish).collect();
         assert_eq!(found, algorithms.map(|algorithm| Checksum::of(algorithm, &bytes)));
     };

@@ -233,7 +233,7 @@ mod tests {
     fn key(byte: u8) -> BodyKey {
         BodyKey {
             key: SecretKey::new([byte; 32]),
-            tags: None,
+            etag_key: None,
             scheme: Scheme::Gcm,
         }
     }

@@ -21,7 +21,7 @@ pub enum Scheme {
     Gcm,
 }
 
-/// A key of 256 bits. It does not show in debug output.
+/// A 256-bit key. It is omitted from debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey([u8; 32]);
 
@@ -29,22 +29,22 @@ pub struct SecretKey([u8; 32]);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BodyKey {
     pub(super) key: SecretKey,
-    /// Hides the MD5 of the bytes in entity tags, where S3 does not show it either.
-    pub(super) tags: Option<SecretKey>,
+    /// The key that masks the MD5 in ETags, for the encryption methods with which S3 does not reveal it either.
+    pub(super) etag_key: Option<SecretKey>,
     pub(super) scheme: Scheme,
 }
 
-/// Which bytes are encrypted. What a key encrypts as one stream has one content, whatever is repeated or replaced: two under
-/// the same stream would tell how they differ.
+/// Selects the keystream of an object or part. A key must never encrypt different content as the same stream, even
+/// after a retry or replacement, because two such ciphertexts reveal the XOR of their plaintexts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
-    /// An object in one piece.
+    /// A single-part object.
     Whole,
-    /// A part, by an id that no other write of a part has.
+    /// A part, with an ID that is unique to this write of it.
     Part([u8; 16]),
 }
 
-/// Encrypts or decrypts a stream in counter mode, from some offset on.
+/// Encrypts or decrypts a stream in counter mode, starting at any offset.
 struct Keystream(Ctr128BE<Aes256>);
 
 enum Cipher {
@@ -52,16 +52,16 @@ enum Cipher {
     Gcm(Encryptor),
 }
 
-/// What encrypts an incoming body.
+/// The encryption state of an incoming body.
 pub(crate) struct Encryption {
     pub(super) key: BodyKey,
     cipher: Cipher,
-    /// What the client is told of it, as headers.
-    pub(crate) told: Vec<(&'static str, String)>,
+    /// The response headers that describe the encryption.
+    pub(crate) response_headers: Vec<(&'static str, String)>,
 }
 
 impl SecretKey {
-    /// The key with these bytes.
+    /// Creates a key from its bytes.
     pub const fn new(bytes: [u8; 32]) -> SecretKey {
         SecretKey(bytes)
     }
@@ -70,7 +70,7 @@ impl SecretKey {
         &self.0
     }
 
-    /// A key for one purpose, which tells nothing of this one.
+    /// Derives a key for one purpose and input. The result reveals nothing about this key.
     pub(super) fn derive(&self, purpose: &str, of: &[u8]) -> SecretKey {
         let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(&self.0).expect("a key of any length is valid");
         mac.update(purpose.as_bytes());
@@ -106,26 +106,26 @@ impl BodyKey {
             Stream::Part(id) => self.key.derive("part", &id),
         };
         let mut cipher = Ctr128BE::<Aes256>::new(key.bytes().into(), &[0; 16].into());
-        // The counter has room for more than any offset.
+        // Seeking cannot fail, because the 128-bit counter covers every `u64` offset.
         cipher.seek(offset);
         Keystream(cipher)
     }
 
-    /// What stands in the entity tag of bytes with this MD5.
+    /// The digest in the ETag of plaintext with this MD5.
     pub(crate) fn tag(&self, md5: [u8; 16]) -> [u8; 16] {
-        match &self.tags {
+        match &self.etag_key {
             Some(secret) => *secret
                 .derive("tag", &md5)
                 .0
                 .first_chunk()
-                .expect("32 bytes begin with 16"),
+                .expect("a 32-byte key has a 16-byte prefix"),
             None => md5,
         }
     }
 }
 
 impl Keystream {
-    /// The next bytes.
+    /// Encrypts or decrypts the next bytes.
     fn apply(&mut self, bytes: Bytes) -> Bytes {
         let mut bytes = BytesMut::from(bytes);
         self.0.apply_keystream(&mut bytes);
@@ -134,12 +134,12 @@ impl Keystream {
 }
 
 impl Encryption {
-    /// Encrypts a body in one piece.
+    /// Starts the encryption of a single-part object.
     pub(crate) fn whole(key: &BodyKey) -> Encryption {
         Encryption::of(key, Stream::Whole, Vec::new())
     }
 
-    pub(crate) fn of(key: &BodyKey, stream: Stream, told: Vec<(&'static str, String)>) -> Encryption {
+    pub(crate) fn of(key: &BodyKey, stream: Stream, response_headers: Vec<(&'static str, String)>) -> Encryption {
         let cipher = match (key.scheme, stream) {
             (Scheme::Ctr, stream) => Cipher::Ctr(key.keystream(stream, 0)),
             (Scheme::Gcm, Stream::Whole) => Cipher::Gcm(Encryptor::new(key, &StreamId::default())),
@@ -148,7 +148,7 @@ impl Encryption {
         Encryption {
             key: key.clone(),
             cipher,
-            told,
+            response_headers,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Keys that customers keep themselves, and send with every request (SSE-C).
+//! Customer-provided keys (SSE-C), which the client sends with every request and the server never stores.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use md5::Digest as _;
 use super::ClusterKey;
 use super::cipher::SecretKey;
 
-/// A key that a customer sent.
+/// An SSE-C key from a request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CustomerKey {
     pub(super) key: SecretKey,
-    /// In Base64.
+    /// The MD5 of the key, in Base64.
     pub(super) md5: String,
 }
 
 impl CustomerKey {
-    /// The key with these bytes.
+    /// Creates a key from its bytes.
     pub fn new(bytes: [u8; 32]) -> CustomerKey {
         CustomerKey {
             key: SecretKey::new(bytes),
@@ -24,12 +24,12 @@ impl CustomerKey {
         }
     }
 
-    /// Its MD5, in Base64.
+    /// The MD5 of the key, in Base64.
     pub fn md5(&self) -> &str {
         &self.md5
     }
 
-    /// The key as one that wraps those of objects. It has no versions.
+    /// Converts the key to a wrapping key for object keys. Customer keys are not versioned.
     pub(crate) fn wrapping(self) -> ClusterKey {
         ClusterKey {
             version: 0,

@@ -28,26 +28,30 @@ pub use chunks::{StreamId, StreamRange};
 pub(crate) use cipher::Encryption;
 pub use cipher::{BodyKey, Scheme, SecretKey, Stream};
 pub use customer::CustomerKey;
-pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, told};
-pub use seal::{Locked, Method, Seal, admit_sealed, is_authenticated, is_encrypted};
+pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, response_headers};
+pub use seal::{Method, Seal, UnsealError, admit_sealed, is_authenticated, is_encrypted};
+
+#[doc(hidden)]
+pub use UnsealError as Locked;
 
 use crate::error::StoreError;
 
-/// The cluster key of what names none. Every ring has it.
+/// The name of the cluster key that is used if a request specifies none. Every key ring has it.
 pub const DEFAULT_KEY: &str = "default";
 
 /// One version of a key of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterKey {
-    /// Grows with each rotation.
+    /// The version, which increases with each rotation.
     pub version: u32,
-    /// What wraps the keys of objects.
+    /// The secret that wraps object keys.
     pub secret: SecretKey,
 }
 
 /// The keys of a cluster.
 pub trait KeyRing: Send + Sync {
-    /// The key of that name, if there is one: in this version, to read with; or in the newest, if it may encrypt anything new.
+    /// Returns the named key in the given version, for decryption. Without a version, returns the newest one, provided
+    /// that the key may encrypt new data. Returns `None` if there is no such key.
     fn cluster_key(
         &self,
         name: &str,
@@ -59,6 +63,6 @@ pub trait KeyRing: Send + Sync {
         std::future::ready(Scheme::Ctr)
     }
 
-    /// Fills `bytes` with what nobody can guess.
+    /// Fills `bytes` with cryptographically secure random data.
     fn fill_random(&self, bytes: &mut [u8]);
 }

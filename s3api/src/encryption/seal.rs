@@ -1,4 +1,4 @@
-//! What stands beside an encrypted object: how it is encrypted, and its key, wrapped.
+//! The *seal* of an encrypted object: its encryption method and its wrapped key, stored in its metadata.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +16,15 @@ pub(crate) const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-ena
 pub(crate) const CONTEXT: &str = "x-amz-server-side-encryption-context";
 pub(crate) const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorithm";
 pub(crate) const CUSTOMER_KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
-/// The version of the key that wraps, and the wrapped key. No client is told it.
+/// The metadata entry with the version of the wrapping key and the wrapped key. It is never sent to clients.
 const SEALED: &str = "x-trellis-sealed-key";
 /// Starts the value of [`SEALED`] for [`Scheme::Gcm`]. Versions that know only counter mode expect a number there, so they fail
 /// instead of decrypting with the wrong cipher.
 const GCM_PREFIX: &str = "gcm ";
 /// A salted HMAC of the customer's key. With [`Scheme::Gcm`] it is stored instead of the key's MD5.
 const CUSTOMER_KEY_HMAC: &str = "x-trellis-customer-key-hmac";
-/// The headers that say how an object is encrypted, as they are kept beside it.
-const TOLD: [&str; 6] = [
+/// The stored headers that describe an object's encryption in responses.
+const RESPONSE_HEADERS: [&str; 6] = [
     ALGORITHM,
     KEY_ID,
     BUCKET_KEY,
@@ -38,68 +38,68 @@ const SALT_BYTES: usize = 16;
 /// How an object is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Method {
-    /// `AES256`: under the default key of the cluster.
+    /// SSE-S3 (`AES256`), with the cluster's default key.
     Cluster,
-    /// `aws:kms`: under a key of the cluster that has a name.
+    /// SSE-KMS (`aws:kms`), with a named cluster key.
     Named {
-        /// The key as the client names it: its name, or an ARN that ends with it.
+        /// The key ID as the client sent it: a name, or an ARN that ends with the name.
         id: String,
-        /// Whether the client asked for a bucket key, which saves calls that nobody makes here.
+        /// Whether the client requested a bucket key. It is only reported back, because there are no KMS calls to save.
         bucket_key: bool,
-        /// What the client wants the key to be bound to: JSON in Base64.
+        /// The encryption context that the object key is bound to, as Base64-encoded JSON.
         context: Option<String>,
     },
-    /// Under a key that the customer keeps.
+    /// SSE-C, with a key that the client provides.
     Customer {
         /// The MD5 of the key, in Base64. [`Scheme::Gcm`] does not store it, so it is empty in a seal that was read back.
         md5: String,
     },
 }
 
-/// How one object is encrypted, with its key, which another one wraps.
+/// The encryption method of one object, and the object's key in wrapped form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seal {
-    /// How it is encrypted.
+    /// The encryption method.
     pub method: Method,
-    /// The version of the cluster's key that wraps.
+    /// The version of the wrapping cluster key.
     pub version: u32,
-    /// A salt, and the key that is sealed under what the salt makes of the wrapping key.
+    /// A salt, followed by the object key, encrypted with a key that is derived from the wrapping key and the salt.
     wrapped: Vec<u8>,
     scheme: Scheme,
     /// The value of [`CUSTOMER_KEY_HMAC`]. It distinguishes a wrong key from a corrupt seal.
     customer_hmac: Option<String>,
 }
 
-/// Why the key of an object cannot be had.
+/// Why the key of an object cannot be unwrapped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Locked {
-    /// The customer has to send a key, and did not.
+pub enum UnsealError {
+    /// The object uses SSE-C, but the request has no key.
     #[error(
         "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve the \
          object."
     )]
     NeedsKey,
-    /// The customer sent another key.
+    /// The request has the wrong SSE-C key.
     #[error("The provided encryption parameters did not match the ones used originally.")]
     OtherKey,
-    /// The customer sent a key for what is not encrypted under one.
+    /// The request has an SSE-C key, but the object does not use SSE-C.
     #[error("The encryption parameters are not applicable to this object.")]
     NotApplicable,
     /// The cluster has no key of that name, or not this version.
     #[error("The encryption key {0} does not exist")]
     NoSuchKey(String),
-    /// The key does not fit, or nobody here can read how the object is encrypted.
+    /// The cluster key does not unwrap the object key, or the seal cannot be parsed.
     #[error(
         "cannot decrypt the object's key: its metadata is corrupt, or its encryption key was deleted and created again"
     )]
     Broken,
-    /// The ring could not be read.
+    /// The key ring could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Method {
-    /// The name of the cluster's key; none if the customer keeps it.
+    /// The name of the cluster key; `None` for SSE-C.
     pub fn key_name(&self) -> Option<&str> {
         match self {
             Method::Cluster => Some(DEFAULT_KEY),
@@ -108,8 +108,8 @@ impl Method {
         }
     }
 
-    /// The headers that tell it.
-    fn told(&self) -> Vec<(&'static str, String)> {
+    /// The response headers that describe this method.
+    fn response_headers(&self) -> Vec<(&'static str, String)> {
         match self {
             Method::Cluster => vec![(ALGORITHM, "AES256".to_owned())],
             Method::Named {
@@ -117,10 +117,10 @@ impl Method {
                 bucket_key,
                 context,
             } => {
-                let mut told = vec![(ALGORITHM, "aws:kms".to_owned()), (KEY_ID, id.clone())];
-                told.extend(bucket_key.then(|| (BUCKET_KEY, "true".to_owned())));
-                told.extend(context.clone().map(|context| (CONTEXT, context)));
-                told
+                let mut response_headers = vec![(ALGORITHM, "aws:kms".to_owned()), (KEY_ID, id.clone())];
+                response_headers.extend(bucket_key.then(|| (BUCKET_KEY, "true".to_owned())));
+                response_headers.extend(context.clone().map(|context| (CONTEXT, context)));
+                response_headers
             }
             Method::Customer { md5 } => {
                 vec![
@@ -150,7 +150,7 @@ impl Method {
         })
     }
 
-    /// What the wrapped key is bound to.
+    /// The associated data that the wrapped key is bound to.
     fn context(&self) -> &[u8] {
         match self {
             Method::Named { context, .. } => context.as_deref().unwrap_or_default().as_bytes(),
@@ -158,8 +158,8 @@ impl Method {
         }
     }
 
-    /// S3 shows the MD5 of an object in its tag, but not where a key is named.
-    fn tags(&self, wrapping: &SecretKey) -> Option<SecretKey> {
+    /// The key that masks the MD5 in ETags. S3 reveals the MD5 with SSE-S3, but not with SSE-KMS or SSE-C.
+    fn etag_key(&self, wrapping: &SecretKey) -> Option<SecretKey> {
         match self {
             Method::Cluster => None,
             Method::Named { .. } | Method::Customer { .. } => Some(wrapping.derive("tags", &[])),
@@ -167,10 +167,10 @@ impl Method {
     }
 }
 
-/// The name of a key in what a client says: `NAME`, `alias/NAME` or an ARN of either.
+/// Extracts the key name from a key ID: `NAME`, `alias/NAME`, or an ARN of either.
 fn key_name(id: &str) -> &str {
     match id.rsplit('/').next() {
-        // What AWS calls the key of those who have none.
+        // The alias of the AWS managed key, which AWS uses by default.
         _ if id.ends_with("alias/aws/s3") => DEFAULT_KEY,
         Some(name) => name,
         None => id,
@@ -189,13 +189,13 @@ impl Seal {
         ring.fill_random(&mut salt);
         ring.fill_random(&mut key);
         let mut sealed = key.to_vec();
-        // The salt makes a key that is used once.
+        // The salt makes the derived key single-use, so a fixed nonce is safe.
         aead(scheme, &wrapping.secret, &salt)
             .seal_in_place_append_tag(nonce(), Aad::from(method.context()), &mut sealed)
             .expect("a key is far below the limit of the cipher");
         let key = BodyKey {
             key: SecretKey::new(key),
-            tags: method.tags(&wrapping.secret),
+            etag_key: method.etag_key(&wrapping.secret),
             scheme,
         };
         let has_hmac = scheme == Scheme::Gcm && method.key_name().is_none();
@@ -220,19 +220,19 @@ impl Seal {
     }
 
     /// The response headers that are stored with the object.
-    pub(crate) fn told(&self) -> Vec<(&'static str, String)> {
-        let mut headers = self.method.told();
+    pub(crate) fn response_headers(&self) -> Vec<(&'static str, String)> {
+        let mut headers = self.method.response_headers();
         headers.retain(|(name, _)| self.scheme == Scheme::Ctr || *name != CUSTOMER_KEY_MD5);
         headers
     }
 
-    /// How the object with this metadata is encrypted; nothing if it is not.
-    pub fn of(metadata: &Metadata) -> Result<Option<Seal>, Locked> {
+    /// Reads the seal from an object's metadata; `None` if the object is not encrypted.
+    pub fn of(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
         Seal::read(&metadata.beside)
     }
 
-    /// The same from the headers that are stored with the object.
-    pub fn read(beside: &BTreeMap<String, String>) -> Result<Option<Seal>, Locked> {
+    /// Like [`of`](Self::of), given only [`Metadata::beside`].
+    pub fn read(beside: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
         let Some(sealed) = beside.get(SEALED) else {
             return Ok(None);
         };
@@ -250,13 +250,13 @@ impl Seal {
                 customer_hmac: beside.get(CUSTOMER_KEY_HMAC).cloned(),
             })
         };
-        read().map(Some).ok_or(Locked::Broken)
+        read().map(Some).ok_or(UnsealError::Broken)
     }
 
-    /// What is to be kept beside the object.
+    /// The entries to store in [`Metadata::beside`].
     pub fn to_beside(&self) -> BTreeMap<String, String> {
-        let told = self.told().into_iter();
-        let mut beside: BTreeMap<_, _> = told.map(|(name, value)| (name.to_owned(), value)).collect();
+        let response_headers = self.response_headers().into_iter();
+        let mut beside: BTreeMap<_, _> = response_headers.map(|(name, value)| (name.to_owned(), value)).collect();
         let wrapped = base64_simd::STANDARD.encode_to_string(&self.wrapped);
         let prefix = match self.scheme {
             Scheme::Ctr => "",
@@ -271,22 +271,22 @@ impl Seal {
         beside
     }
 
-    /// The key of the object, with that of the customer or one from the ring.
-    pub async fn open(&self, ring: &impl KeyRing, customer: Option<&CustomerKey>) -> Result<BodyKey, Locked> {
+    /// Unwraps the object's key with the customer's key or a key from the ring.
+    pub async fn open(&self, ring: &impl KeyRing, customer: Option<&CustomerKey>) -> Result<BodyKey, UnsealError> {
         let wrapping = match (&self.method, customer) {
             (Method::Customer { .. }, Some(customer)) if self.is_for(customer) => customer.key.clone(),
-            (Method::Customer { .. }, Some(_)) => return Err(Locked::OtherKey),
-            (Method::Customer { .. }, None) => return Err(Locked::NeedsKey),
-            (Method::Cluster | Method::Named { .. }, Some(_)) => return Err(Locked::NotApplicable),
+            (Method::Customer { .. }, Some(_)) => return Err(UnsealError::OtherKey),
+            (Method::Customer { .. }, None) => return Err(UnsealError::NeedsKey),
+            (Method::Cluster | Method::Named { .. }, Some(_)) => return Err(UnsealError::NotApplicable),
             (Method::Cluster | Method::Named { .. }, None) => {
                 let name = self.method.key_name().unwrap_or_default();
                 let found = ring.cluster_key(name, Some(self.version)).await?;
-                found.ok_or_else(|| Locked::NoSuchKey(name.to_owned()))?.secret
+                found.ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?.secret
             }
         };
         self.unwrap(&wrapping).ok_or(match self.method {
-            Method::Customer { .. } if self.scheme == Scheme::Ctr => Locked::OtherKey,
-            Method::Customer { .. } | Method::Cluster | Method::Named { .. } => Locked::Broken,
+            Method::Customer { .. } if self.scheme == Scheme::Ctr => UnsealError::OtherKey,
+            Method::Customer { .. } | Method::Cluster | Method::Named { .. } => UnsealError::Broken,
         })
     }
 
@@ -312,7 +312,7 @@ impl Seal {
         let key = aead(self.scheme, wrapping, salt).open_in_place(nonce(), context, &mut sealed);
         Some(BodyKey {
             key: SecretKey::new(<[u8; 32]>::try_from(&*key.ok()?).ok()?),
-            tags: self.method.tags(wrapping),
+            etag_key: self.method.etag_key(wrapping),
             scheme: self.scheme,
         })
     }
@@ -335,7 +335,7 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-/// Whether the headers that are kept beside an object or upload say that it is encrypted.
+/// Whether these stored headers belong to an encrypted object or upload.
 pub fn is_encrypted(beside: &BTreeMap<String, String>) -> bool {
     beside.contains_key(SEALED)
 }
@@ -345,23 +345,24 @@ pub fn is_authenticated(beside: &BTreeMap<String, String>) -> bool {
     beside.get(SEALED).is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
 }
 
-/// Makes sure that what is about to be stored with these headers can be read afterwards: that the key that it names was not
-/// deleted since its body began. A store asks each time it writes the row of an object.
-pub async fn admit_sealed(ring: &impl KeyRing, beside: &BTreeMap<String, String>) -> Result<(), Locked> {
+/// Checks that an object with these headers will be readable: its named key must not have been deleted since the upload
+/// started. A store calls this each time it writes the row of an object.
+pub async fn admit_sealed(ring: &impl KeyRing, beside: &BTreeMap<String, String>) -> Result<(), UnsealError> {
     let Some(seal) = Seal::read(beside)? else { return Ok(()) };
     if let Method::Named { id, .. } = &seal.method {
         let name = key_name(id);
         let newest = ring.cluster_key(name, None).await?;
-        newest.ok_or_else(|| Locked::NoSuchKey(name.to_owned()))?;
-        // There may be another key of that name by now.
+        newest.ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?;
+        // The key may have been deleted and created again under the same name.
         seal.open(ring, None).await?;
     }
     Ok(())
 }
 
-/// What a client is told of how an object is encrypted.
-pub(crate) fn told(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
-    TOLD.into_iter()
+/// The response headers that describe an object's encryption.
+pub(crate) fn response_headers(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
+    RESPONSE_HEADERS
+        .into_iter()
         .filter_map(|name| Some((name, metadata.beside.get(name)?.as_str())))
 }
 
@@ -390,7 +391,7 @@ mod tests {
         let seal = Seal::read(&stored).unwrap().unwrap();
         assert_eq!(seal.open(&ring, Some(&customer)).await, Ok(key));
         let other = CustomerKey::new([2; 32]);
-        assert_eq!(seal.open(&ring, Some(&other)).await, Err(Locked::OtherKey));
+        assert_eq!(seal.open(&ring, Some(&other)).await, Err(UnsealError::OtherKey));
     }
 
     #[tokio::test]

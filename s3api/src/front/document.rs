@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::access::json::Json;
 use crate::access::policy::POLICY_MAX_BYTES;
 use crate::bucket::{BucketInfo, BucketName};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::Writer;
 use crate::s3::ops::settings::policy;
 use crate::settings::lifecycle::{self, MinimumSize};
@@ -82,11 +82,11 @@ pub struct DocumentError {
     pub message: String,
 }
 
-impl From<Fault> for DocumentError {
-    fn from(fault: Fault) -> Self {
+impl From<S3Error> for DocumentError {
+    fn from(error: S3Error) -> Self {
         DocumentError {
-            status: fault.code.status(),
-            message: fault.message.into_owned(),
+            status: error.code.status(),
+            message: error.message.into_owned(),
         }
     }
 }
@@ -160,7 +160,7 @@ impl Kind {
     }
 
     /// Rejects a floating-point number where text is expected. Parsing loses its spelling, so `2024.10` would become `2024.1`.
-    fn check_numbers<'v>(self, path: &mut Vec<&'v str>, value: &'v Value) -> Result<(), Fault> {
+    fn check_numbers<'v>(self, path: &mut Vec<&'v str>, value: &'v Value) -> Result<(), S3Error> {
         match value {
             Value::Object(fields) => fields.iter().try_for_each(|(name, value)| {
                 path.push(name);
@@ -178,19 +178,19 @@ impl Kind {
     }
 }
 
-fn limited(text: &str, max_bytes: u64) -> Result<&str, Fault> {
+fn limited(text: &str, max_bytes: u64) -> Result<&str, S3Error> {
     match text.len() as u64 <= max_bytes {
         true => Ok(text),
         false => Err(invalid(format!("The document is larger than {max_bytes} bytes"))),
     }
 }
 
-fn invalid(message: String) -> Fault {
-    Fault::with(Code::InvalidArgument, message)
+fn invalid(message: String) -> S3Error {
+    S3Error::with(Code::InvalidArgument, message)
 }
 
 /// Converts JSON to XML, and separates the value that S3 transmits in a header.
-fn as_xml(kind: Kind, root: &'static str, text: &str) -> Result<(String, MinimumSize), Fault> {
+fn as_xml(kind: Kind, root: &'static str, text: &str) -> Result<(String, MinimumSize), S3Error> {
     if text.starts_with('<') {
         let (xml, size) = MinimumSize::split(text);
         return Ok((xml.to_owned(), size));
@@ -210,7 +210,7 @@ fn as_xml(kind: Kind, root: &'static str, text: &str) -> Result<(String, Minimum
     Ok((writer.finish(), size.transpose()?.unwrap_or_default()))
 }
 
-fn write_fields(writer: &mut Writer, fields: &Map<String, Value>) -> Result<(), Fault> {
+fn write_fields(writer: &mut Writer, fields: &Map<String, Value>) -> Result<(), S3Error> {
     for (name, value) in fields {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             let problem = format!("Unknown field {name:?}; use the names of the AWS CLI, such as AllowedOrigins");
@@ -222,7 +222,7 @@ fn write_fields(writer: &mut Writer, fields: &Map<String, Value>) -> Result<(), 
 }
 
 /// XML cannot distinguish an empty list or object from no value, and a lifecycle filter without a value matches every object.
-fn check_type(name: &str, value: &Value) -> Result<(), Fault> {
+fn check_type(name: &str, value: &Value) -> Result<(), S3Error> {
     let problem = match (value, LIST_FIELDS.contains(&name)) {
         (Value::Array(items), true) if items.is_empty() && name == "Tags" => "is empty; add a tag or remove it",
         (Value::Array(_), true) => return Ok(()),
@@ -234,7 +234,7 @@ fn check_type(name: &str, value: &Value) -> Result<(), Fault> {
     Err(invalid(format!("The field {name} {problem}")))
 }
 
-fn write_value(writer: &mut Writer, name: &str, value: &Value) -> Result<(), Fault> {
+fn write_value(writer: &mut Writer, name: &str, value: &Value) -> Result<(), S3Error> {
     const DATE_BYTES: usize = "2030-01-01".len();
     check_type(name, value)?;
     let mut result = Ok(());

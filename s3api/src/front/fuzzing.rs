@@ -1,7 +1,7 @@
-//! Entry points for fuzzing: they feed arbitrary bytes to the readers of the front door (`verification/src/fuzz`).
+//! Entry points that feed arbitrary bytes to the server's parsers, for `verification/src/fuzz`.
 //!
-//! For all bytes, a reader gives a value or an error. An entry point for fuzzing panics if that is not so, or if a law
-//! of the reader does not hold.
+//! A parser must return a value or an error for every input. An entry point panics if the parser does, or if a property
+//! of the parser, such as a round trip, does not hold.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -11,33 +11,35 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request};
 
 use crate::auth::chunked::{Decoder, Trailers};
-use crate::auth::{Trailer, claimed};
+use crate::auth::{Trailer, fuzz_signature};
 use crate::error::BodyError;
 use crate::http::uri::{Query, Target, decode, decode_bytes, encode};
 use crate::http::{headers, xml};
 use crate::routing::operation::Operation;
-use crate::s3::ops::{bucket, delete, metadata, named_parts, tagging};
+use crate::s3::ops::{bucket, delete, metadata, parse_parts, tagging};
 use crate::settings::cors::Rules;
 use crate::settings::lifecycle::{self, Lifecycle};
 use crate::settings::website::Website;
 
-/// Buckets may be named in front of it.
+/// The base domain for virtual-hosted-style requests.
 const DOMAIN: &str = "s3.example";
 
-/// The first byte says in pieces of how many bytes the rest comes, and whether trailers are announced.
+/// Fuzzes the `aws-chunked` decoder. The first byte selects the size of the reads, and whether trailers are declared.
 pub fn chunked(data: &[u8]) {
-    let Some((how, wire)) = data.split_first() else { return };
-    let trailer = if how % 2 == 0 {
+    let Some((options, wire)) = data.split_first() else {
+        return;
+    };
+    let trailer = if options % 2 == 0 {
         Trailer::Absent
     } else {
         Trailer::Present
     };
-    let whole = unchunk(wire, wire.len().max(1), trailer);
-    let pieces = unchunk(wire, usize::from(how / 2).max(1), trailer);
-    match (whole, pieces) {
-        (Ok(whole), Ok(pieces)) => assert_eq!(whole, pieces, "how a body is cut must not matter"),
+    let at_once = unchunk(wire, wire.len().max(1), trailer);
+    let split = unchunk(wire, usize::from(options / 2).max(1), trailer);
+    match (at_once, split) {
+        (Ok(at_once), Ok(split)) => assert_eq!(at_once, split, "the result must not depend on the size of the reads"),
         (Err(_), Err(_)) => {}
-        (whole, pieces) => panic!("how a body is cut must not matter: {whole:?}, {pieces:?}"),
+        (at_once, split) => panic!("the result must not depend on the size of the reads: {at_once:?}, {split:?}"),
     }
 }
 
@@ -47,22 +49,25 @@ fn unchunk(wire: &[u8], step: usize, trailer: Trailer) -> Result<Unchunked, Body
     let trailers = Trailers::default();
     let mut decoder = Decoder::new(None, trailer, Arc::clone(&trailers));
     let mut out = VecDeque::new();
-    for piece in wire.chunks(step) {
-        decoder.feed(Bytes::copy_from_slice(piece), &mut out)?;
+    for chunk in wire.chunks(step) {
+        decoder.feed(Bytes::copy_from_slice(chunk), &mut out)?;
     }
     decoder.finish()?;
     let body: Vec<u8> = out.into_iter().flatten().collect();
-    assert!(body.len() < wire.len(), "a body is shorter than its coding");
+    assert!(
+        body.len() < wire.len(),
+        "a decoded body must be shorter than its encoding"
+    );
     let trailers = trailers.lock().unwrap_or_else(PoisonError::into_inner).clone();
     Ok((body, trailers))
 }
 
-/// A document that a client may send.
+/// Fuzzes the parsers of XML request bodies.
 pub fn documents(data: &[u8]) {
     let _ = xml::read(data, &delete::DELETE);
     let _ = xml::read(data, &bucket::CONFIGURATION);
-    let _ = named_parts(data);
-    let _ = tagging::read(data);
+    let _ = parse_parts(data);
+    let _ = tagging::parse_document(data);
     if let Ok((rules, stored)) = Rules::parse(data) {
         assert_eq!(Rules::parse(stored.as_bytes()), Ok((rules, stored)));
     }
@@ -74,7 +79,7 @@ pub fn documents(data: &[u8]) {
     }
 }
 
-/// A path, a line end, and a query or the name of a host.
+/// Fuzzes URL parsing. The input is a path, a newline, and a query or host name.
 pub fn targets(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     assert_eq!(decode_bytes(&encode(data, b"/")), data);
@@ -94,28 +99,29 @@ pub fn targets(data: &[u8]) {
         assert_eq!(in_host.ok(), Some(Target::Object(bucket, key)));
     }
     if let Ok(query) = Query::parse(query) {
-        let coded = |text: &str| encode(text.as_bytes(), b"");
-        let again: Vec<String> = query
+        let encoded = |text: &str| encode(text.as_bytes(), b"");
+        let pairs: Vec<String> = query
             .iter()
-            .map(|(name, value)| format!("{}={}", coded(name), coded(value)))
+            .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
             .collect();
-        assert_eq!(Query::parse(&again.join("&")).ok(), Some(query));
+        assert_eq!(Query::parse(&pairs.join("&")).ok(), Some(query));
     }
 }
 
-/// A request's head, but for the version: what it claims about its signature, and what its headers say.
+/// Fuzzes the parsing of signatures and headers. The input is a request line without the HTTP version, followed by
+/// headers.
 pub fn heads(data: &[u8]) {
-    let Some(parts) = head(data) else { return };
+    let Some(parts) = parse_request(data) else { return };
     let Ok(query) = Query::parse(parts.uri.query().unwrap_or_default()) else {
         return;
     };
-    claimed(&parts, &query);
+    fuzz_signature(&parts, &query);
     let _ = headers::write_condition(&parts.headers);
     let _ = headers::read_condition(&parts.headers, "");
     let _ = headers::checksum(&parts.headers);
     let _ = headers::content_md5(&parts.headers);
     if let Ok(metadata) = metadata::parse(&parts.headers) {
-        // What is kept is sent again, to clients that read it as we do.
+        // Stored metadata is returned in response headers, so formatting it must not panic either.
         let _ = metadata::to_headers(&metadata);
     }
     if let Ok(target) = Target::parse(parts.uri.path(), "", None) {
@@ -123,7 +129,7 @@ pub fn heads(data: &[u8]) {
     }
 }
 
-fn head(data: &[u8]) -> Option<Parts> {
+fn parse_request(data: &[u8]) -> Option<Parts> {
     let mut lines = data.split(|byte| *byte == b'\n');
     let (method, target) = std::str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
     let mut request = Request::builder()

@@ -1,14 +1,14 @@
-//! The front door: HTTP in, calls of an [`ObjectStore`], HTTP out.
+//! The HTTP servers for S3, K2V, websites and the admin port, on top of an [`ObjectStore`].
 //!
-//! The way of a request: the front door gives it an id; `auth` finds out who sends it; `routing` finds out what
-//! is asked and refuses what we do not know; one function in `s3/ops` parses the rest, calls the store and shapes the
-//! answer. Bodies are not read before an operation asks for them.
+//! An S3 request gets an ID and then passes through three stages. `auth` identifies the caller. `routing` selects the
+//! operation and rejects unsupported features. A handler in `s3/ops` parses the remaining input, calls the store and
+//! builds the response. The request body is not read until the handler needs it.
 
+mod cors;
 pub mod document;
 #[doc(hidden)]
 pub mod fuzzing;
 mod k2v;
-mod pages;
 pub mod portal;
 mod probes;
 mod serve;
@@ -16,11 +16,14 @@ pub mod website;
 
 pub use crate::http::clock::WallTime;
 pub use crate::http::connection::yielding::note_small_request;
-pub use crate::http::notes::RequestRecord;
+pub use crate::http::request_log::RequestRecord;
 pub use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub use crate::routing::surface::surface;
 pub use crate::routing::table::TABLE;
-pub use crate::s3::config::{FrontDoorConfig, Health, HealthFuture, Served};
+pub use crate::s3::config::{Health, HealthFuture, RequestMetrics, S3ServerConfig};
+
+#[doc(hidden)]
+pub use self::{RequestMetrics as Served, S3Server as FrontDoor, S3ServerConfig as FrontDoorConfig};
 
 use std::fmt;
 use std::pin::pin;
@@ -34,104 +37,108 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 
 use crate::auth;
-use crate::auth::source::Arrival;
+use crate::auth::source::UnreadBody;
 use crate::bucket::{AccessKey, Caller};
-use crate::http::answer::{Answer, Occasion, ResponseBody, respond};
 use crate::http::connection::activity::Activity;
 use crate::http::connection::now;
-use crate::http::fault::{Code, Fault};
-use crate::http::intake::{Intake, Prospect};
-use crate::http::late;
-use crate::http::notes::{Entry, Notes};
+use crate::http::delayed;
+use crate::http::error::{Code, S3Error};
+use crate::http::raw_body::{KeepAlive, RawBody};
+use crate::http::request_log::{LogEntry, RequestDetails};
+use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::reads::offline;
-use crate::s3::call::{self, Call};
 use crate::s3::consistency;
-use crate::s3::door::Door;
+use crate::s3::context::RequestContext;
 use crate::s3::ops;
-use crate::s3::scene::Scene;
-use crate::settings::cors::PageRequest;
+use crate::s3::request::{self, S3Request};
+use crate::s3::server::ServerState;
+use crate::settings::cors::CorsRequest;
 use crate::settings::events::{Cause, caused_by};
 use crate::store::ObjectStore;
 
-/// The front door of a store. Clones share everything.
-pub struct FrontDoor<S> {
-    pub(crate) door: Arc<Door<S>>,
+/// An S3 server for a store. Clones share all state.
+pub struct S3Server<S> {
+    pub(crate) state: Arc<ServerState<S>>,
 }
 
-impl<S: ObjectStore> FrontDoor<S> {
-    /// A front door to `store`.
-    pub fn new(store: S, config: FrontDoorConfig) -> FrontDoor<S> {
-        FrontDoor {
-            door: Arc::new(Door::new(store, config)),
+impl<S: ObjectStore> S3Server<S> {
+    /// Creates a server for `store`.
+    pub fn new(store: S, config: S3ServerConfig) -> S3Server<S> {
+        S3Server {
+            state: Arc::new(ServerState::new(store, config)),
         }
     }
 
-    /// The store behind the front door.
+    /// The server's store.
     pub fn store(&self) -> &S {
-        &self.door.store
+        &self.state.store
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub(crate) async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let mut intake = Intake::new(incoming, &parts.headers);
-        intake.notes.peer = parts.extensions.get().copied().unwrap_or_default();
-        let request_id = self.door.request_id();
-        intake.notes.request_id = request_id.as_str().into();
-        let occasion = Occasion {
+        let mut raw_body = RawBody::new(incoming, &parts.headers);
+        raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
+        let request_id = self.state.request_id();
+        raw_body.details.request_id = request_id.as_str().into();
+        let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
             request_id,
-            notes: intake.notes.clone(),
+            details: raw_body.details.clone(),
         };
         let version = parts.version;
-        let began = now();
-        let probe = self.door.probe(&parts).await;
+        let started = now();
+        let probe = self.state.probe(&parts).await;
         let is_health = probe.is_some();
-        let entry = (!is_health).then(|| self.door.entry(&parts, &intake)).flatten();
-        let page = PageRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
-        let page = page.and_then(|page| Some((page, self.door.target(&parts).ok()?)));
+        let entry = (!is_health).then(|| self.state.entry(&parts, &raw_body)).flatten();
+        let cors_request = CorsRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
+        let cors_request = cors_request.and_then(|cors_request| Some((cors_request, self.state.target(&parts).ok()?)));
         // Kept for errors, which can occur before the bucket is known.
         let (uri, host) = (parts.uri.clone(), parts.headers.get(HOST).cloned());
-        // Pinned where it is made: it has room for the largest operation, and each move would copy all of that.
-        let answer = pin!(async {
+        // Pinned in place, because the future is as large as the largest operation and each move would copy it.
+        let response = pin!(async {
             match probe {
-                Some(probe) => Ok(self.door.answer_probe(probe).await),
-                None => self.door.answer(parts, intake.clone()).await,
+                Some(probe) => Ok(self.state.probe_response(probe).await),
+                None => self.state.dispatch(parts, raw_body.clone()).await,
             }
         });
-        // Both at a time, so that a store that cannot be reached does not keep a page waiting twice.
-        let allowed = pin!(async { self.door.allowed_to_page(&page.as_ref()?.0, &page.as_ref()?.1).await });
-        let (result, allowed) = join(answer, allowed).await;
-        let prospect = intake.settle(version).await;
-        let has_cors = match (intake.notes.has_cors(), &result) {
-            (None, Err(fault)) => Box::pin(self.door.has_cors_after(fault, uri, host)).await,
+        // The CORS lookup runs concurrently, so that an unreachable store does not delay the response by two timeouts.
+        let cors_headers = pin!(async {
+            self.state
+                .cors_headers(&cors_request.as_ref()?.0, &cors_request.as_ref()?.1)
+                .await
+        });
+        let (result, cors_headers) = join(response, cors_headers).await;
+        let keep_alive = raw_body.discard_remainder(version).await;
+        let has_cors = match (raw_body.details.has_cors(), &result) {
+            (None, Err(error)) => Box::pin(self.state.has_cors_after(error, uri, host)).await,
             (known, _) => known.unwrap_or(false),
         };
-        let mut response = respond(result, occasion);
+        let mut response = respond(result, response_context);
         if has_cors {
-            pages::vary_by_origin(response.headers_mut());
+            cors::vary_by_origin(response.headers_mut());
         }
-        response.headers_mut().extend(allowed.into_iter().flatten());
+        response.headers_mut().extend(cors_headers.into_iter().flatten());
         if !is_health {
-            (self.door.config.served)(Served::of(&intake, &response, began));
+            (self.state.config.served)(RequestMetrics::of(&raw_body, &response, started));
         }
-        if prospect == Prospect::Close {
-            activity.leave_unread();
+        if keep_alive == KeepAlive::Close {
+            activity.mark_body_unread();
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
         match entry {
-            Some(entry) => entry.follow(response),
+            Some(entry) => entry.attach_to(response),
             None => response,
         }
     }
 }
 
-impl<S: ObjectStore> Door<S> {
-    async fn answer(self: &Arc<Self>, parts: Parts, intake: Intake) -> Result<Answer, Fault> {
+impl<S: ObjectStore> ServerState<S> {
+    async fn dispatch(self: &Arc<Self>, parts: Parts, raw_body: RawBody) -> Result<S3Response, S3Error> {
         if parts.method == Method::OPTIONS {
             let target = self.target(&parts);
             let names = target.as_ref().ok().and_then(Target::bucket).cloned();
@@ -140,93 +147,97 @@ impl<S: ObjectStore> Door<S> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let target = self.target(&parts)?;
         let names = consistency::offline_bucket(&parts, &target, &query);
-        let serve = pin!(self.serve(parts, target, query, intake));
+        let serve = pin!(self.serve(parts, target, query, raw_body));
         offline::scope(names.into_iter().collect(), serve).await
     }
 
-    /// Notes what becomes known of the request on the way.
+    /// Authenticates, rate-limits, routes and runs a request, and records its details for the access log and metrics.
     async fn serve(
         self: &Arc<Self>,
         parts: Parts,
         target: Target,
         query: Query,
-        intake: Intake,
-    ) -> Result<Answer, Fault> {
+        raw_body: RawBody,
+    ) -> Result<S3Response, S3Error> {
         let path = uri::full_path(self.path(&parts), self.host(&parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
         let find = async |key: AccessKey| {
             offline::mark_signed();
-            self.store.credential(&key).await.map_err(Fault::from)
+            self.store.credential(&key).await.map_err(S3Error::from)
         };
-        let note = |caller: &Caller| {
+        let record_caller = |caller: &Caller| {
             if self.config.log_request.is_some() {
-                intake.notes.request(&target, caller);
+                raw_body.details.request(&target, caller);
             }
         };
-        note(&Caller::Anonymous);
-        let who = auth::authenticate(&parts, &query, &path, auth::Service::S3, &self.config.region, now, find).await?;
-        note(&who.caller);
-        let credential = who.credential.as_ref();
-        let parent = self.rate_limit_parent(&who.caller, credential).await?;
+        record_caller(&Caller::Anonymous);
+        let identity =
+            auth::authenticate(&parts, &query, &path, auth::Service::S3, &self.config.region, now, find).await?;
+        record_caller(&identity.caller);
+        let credential = identity.credential.as_ref();
+        let parent = self.rate_limit_parent(&identity.caller, credential).await?;
         let metered = self
             .config
             .rates
             .admit(
-                parent.as_ref().unwrap_or(&who.caller),
+                parent.as_ref().unwrap_or(&identity.caller),
                 credential,
                 &parts.headers,
-                &intake,
+                &raw_body,
             )
             .await?;
-        let headers = call::with_hoisted(parts.headers, &query)?;
+        let headers = request::with_query_headers(parts.headers, &query)?;
         let operation = Operation::of(&parts.method, &target, &query, &headers)?;
-        intake.notes.operation(operation.name);
-        let scene = Scene::new(operation, parts.extensions.get(), now);
-        if who.caller == Caller::Anonymous && operation.support == Support::Refused && !operation.is_form() {
+        raw_body.details.operation(operation.name);
+        let context = RequestContext::new(operation, parts.extensions.get(), now);
+        if identity.caller == Caller::Anonymous && operation.support == Support::Refused && !operation.is_form() {
             return Err(Code::AccessDenied.into());
         }
         let idle = Duration::from_millis(self.config.body_idle_timeout_ms);
-        let body = Arrival {
-            intake: intake.clone(),
-            payload: who.payload,
+        let body = UnreadBody {
+            raw_body: raw_body.clone(),
+            payload: identity.payload,
             idle,
         };
-        let cause = cause(operation, &who.caller, &intake.notes);
-        let call = Call {
+        let cause = cause(operation, &identity.caller, &raw_body.details);
+        let request = S3Request {
             target,
             query,
             headers,
-            caller: who.caller,
-            credential: who.credential,
+            caller: identity.caller,
+            credential: identity.credential,
             body,
-            scene,
+            context,
         };
-        if !may_be_late(operation) {
-            let answer = caused_by(cause, ops::run(self, operation, call)).await?;
+        if !may_be_slow(operation) {
+            let response = caused_by(cause, ops::run(self, operation, request)).await?;
             return Ok(match metered {
-                Some(metered) => metered.pace(answer),
-                None => answer,
+                Some(metered) => metered.pace(response),
+                None => response,
             });
         }
-        let door = Arc::clone(self);
-        let work = Box::pin(caused_by(cause, async move { ops::run(&door, operation, call).await }));
-        late::answer(work, &intake, Duration::from_millis(self.config.early_answer_ms)).await
+        let server = Arc::clone(self);
+        let work = Box::pin(caused_by(
+            cause,
+            async move { ops::run(&server, operation, request).await },
+        ));
+        delayed::respond(work, &raw_body, Duration::from_millis(self.config.early_answer_ms)).await
     }
 
-    /// The entry of a request in the log, if there is one.
-    fn entry(&self, parts: &Parts, intake: &Intake) -> Option<Entry> {
+    /// Starts the request's access log entry, if the log is enabled.
+    fn entry(&self, parts: &Parts, raw_body: &RawBody) -> Option<LogEntry> {
         let log = Arc::clone(self.config.log_request.as_ref()?);
         let path = uri::full_path(self.path(parts), self.host(parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
-        Some(Entry::begin(parts, &path, now, intake.clone(), log))
+        Some(LogEntry::begin(parts, &path, now, raw_body.clone(), log))
     }
 
-    /// What the request is about.
-    fn target(&self, parts: &Parts) -> Result<Target, Fault> {
+    /// The service, bucket or object that the request addresses.
+    fn target(&self, parts: &Parts) -> Result<Target, S3Error> {
         Target::parse(self.path(parts), self.host(parts), self.config.domain.as_deref())
     }
 
-    /// The path as S3 has it.
+    /// The request's path without the configured prefix.
     fn path<'p>(&self, parts: &'p Parts) -> &'p str {
         let path = parts.uri.path();
         let below = self
@@ -237,7 +248,7 @@ impl<S: ObjectStore> Door<S> {
         below.map_or(path, |below| if below.is_empty() { "/" } else { below })
     }
 
-    /// The host, where it may name a bucket.
+    /// The request's host, or an empty string if virtual-hosted-style requests are disabled.
     fn host<'p>(&self, parts: &'p Parts) -> &'p str {
         match self.config.prefix {
             Some(_) => "",
@@ -246,12 +257,12 @@ impl<S: ObjectStore> Door<S> {
     }
 }
 
-/// What events say of the request. A read causes none.
-fn cause(operation: &Operation, caller: &Caller, notes: &Notes) -> Cause {
+/// The details of a request for its event notifications. A read causes no events.
+fn cause(operation: &Operation, caller: &Caller, details: &RequestDetails) -> Cause {
     if matches!(operation.method, "GET" | "HEAD") {
         return Cause::default();
     }
-    let address = notes.peer.address.map(|address| address.to_string());
+    let address = details.peer.address.map(|address| address.to_string());
     Cause {
         operation: operation.name.to_owned(),
         caller: match caller {
@@ -259,7 +270,7 @@ fn cause(operation: &Operation, caller: &Caller, notes: &Notes) -> Cause {
             Caller::Anonymous => String::new(),
         },
         address: address.unwrap_or_default(),
-        request_id: notes.request_id.to_string(),
+        request_id: details.request_id.to_string(),
     }
 }
 
@@ -269,24 +280,24 @@ pub(crate) fn host(parts: &Parts) -> &str {
     host.or(parts.uri.host()).unwrap_or_default()
 }
 
-impl<S> Clone for FrontDoor<S> {
-    fn clone(&self) -> FrontDoor<S> {
-        FrontDoor {
-            door: Arc::clone(&self.door),
+impl<S> Clone for S3Server<S> {
+    fn clone(&self) -> S3Server<S> {
+        S3Server {
+            state: Arc::clone(&self.state),
         }
     }
 }
 
-impl<S> fmt::Debug for FrontDoor<S> {
+impl<S> fmt::Debug for S3Server<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FrontDoor")
-            .field("region", &self.door.config.region)
+        f.debug_struct("S3Server")
+            .field("region", &self.state.config.region)
             .finish_non_exhaustive()
     }
 }
 
-/// Whether the operation may take long, and SDKs look for an error in its answer.
-fn may_be_late(operation: &Operation) -> bool {
+/// Whether the operation can be slow, and SDKs check the body of its `200` response for an error.
+fn may_be_slow(operation: &Operation) -> bool {
     use Handler::{CompleteMultipartUpload, CopyObject, UploadPartCopy};
     [CompleteMultipartUpload, CopyObject, UploadPartCopy]
         .into_iter()

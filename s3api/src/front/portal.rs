@@ -1,8 +1,9 @@
-//! A port that serves S3 below `/s3`, optionally K2V below `/k2v`, and the calls and pages of the program on all other paths.
+//! A port that serves S3 below `/s3`, optionally K2V below `/k2v`, and the application's own API and pages on all other
+//! paths.
 //!
-//! Who sends those is found out as for S3, by signatures of Version 4 in the header. Presigned URLs prove nothing here: they
-//! are made for others, who could use the ones for a bucket with the name of this host for something else. Bearer tokens are
-//! handed on as they are.
+//! Application requests are authenticated like S3 requests, by Signature Version 4 in the `Authorization` header.
+//! Presigned URLs are not accepted: they are given to third parties, who could misuse a URL for a bucket that has this
+//! host's name. Bearer tokens are passed to the application unchecked.
 
 use std::fmt;
 use std::future::Future;
@@ -17,72 +18,78 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use sha2::{Digest as _, Sha256};
 
-use super::FrontDoor;
+use super::S3Server;
 use super::k2v::K2v;
-use super::serve::{Site, serve};
-use crate::auth::source::Arrival;
+use super::serve::{RequestHandler, serve};
+use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload};
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::error::StoreError;
-use crate::http::answer::{Answer, Content, Occasion, ResponseBody, respond};
 use crate::http::connection::activity::Activity;
 use crate::http::connection::port::Port;
-use crate::http::fault::{Code, Fault};
-use crate::http::intake::{Intake, Prospect};
+use crate::http::error::{Code, S3Error};
+use crate::http::raw_body::{KeepAlive, RawBody};
+use crate::http::response::{Content, ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::Query;
 use crate::object::hex;
-use crate::s3::config::FrontDoorConfig;
+use crate::s3::config::S3ServerConfig;
 use crate::store::ObjectStore;
 use crate::store::items::ItemStore;
 
-/// Where S3 is.
+#[doc(hidden)]
+pub use self::{PortalCaller as Visitor, PortalError as Unproven, PortalHandler as Pages, PortalRequest as Visit};
+
+/// The path prefix of the S3 API.
 const S3_PREFIX: &str = "/s3";
 const K2V_PREFIX: &str = "/k2v";
 const HASH_HEADER: &str = "x-amz-content-sha256";
-/// The longest body of a request that is not for S3.
+/// The maximum body size of an application request.
 pub const BODY_MAX_BYTES: u64 = 256 << 10;
 
-/// Who sends a request.
+/// The sender of an application request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Visitor {
-    /// Nobody says.
+pub enum PortalCaller {
+    /// The request is anonymous.
     Stranger,
-    /// The holder of an access key: the signature is good.
+    /// The request has a valid signature of this access key.
     Key(AccessKey),
-    /// Somebody with a token, which is not looked at here.
+    /// The request has this bearer token, which the application must verify.
     Bearer(String),
 }
 
-/// A request that is not for S3.
+/// A request for the application, as opposed to S3 or K2V.
 #[derive(Debug, Clone)]
-pub struct Visit {
-    /// What is to be done.
+pub struct PortalRequest {
+    /// The HTTP method.
     pub method: Method,
-    /// With what.
+    /// The request's URI.
     pub uri: Uri,
-    /// How, and by which program.
+    /// The request's headers.
     pub headers: HeaderMap,
-    /// All of the body. That of a stranger is not read.
+    /// The complete body. It is empty for an anonymous request, whose body is not read.
     pub body: Bytes,
-    /// Who asks.
-    pub visitor: Visitor,
+    /// The sender.
+    pub visitor: PortalCaller,
 }
 
-/// Why a request is not believed.
+/// The reason why an application request could not be authenticated or read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unproven {
-    /// Of the answer.
+pub struct PortalError {
+    /// The HTTP status to respond with.
     pub status: StatusCode,
-    /// The name that S3 has for it.
+    /// The S3 error code.
     pub code: &'static str,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
 }
 
-/// What answers requests that are not for S3.
-pub trait Pages: Clone + Send + Sync + 'static {
-    /// Answers one.
-    fn answer(&self, visit: Result<Visit, Unproven>) -> impl Future<Output = Response<Bytes>> + Send;
+/// The application's handler for requests outside the S3 and K2V prefixes.
+pub trait PortalHandler: Clone + Send + Sync + 'static {
+    /// Returns the response to a request, or to its failed authentication.
+    fn answer(
+        &self,
+        portal_request: Result<PortalRequest, PortalError>,
+    ) -> impl Future<Output = Response<Bytes>> + Send;
 
     /// The credential that verifies the signature of a request for these pages. By default it is `stored`, the result of
     /// looking the key up in the object store.
@@ -96,41 +103,41 @@ pub trait Pages: Clone + Send + Sync + 'static {
     }
 }
 
-/// A port with S3 and pages. Clones share everything.
+/// A server for S3 and an application on the same port. Clones share all state.
 pub struct Portal<S, P> {
-    door: FrontDoor<S>,
+    server: S3Server<S>,
     pages: P,
 }
 
-impl<S: ObjectStore, P: Pages> Portal<S, P> {
-    /// The objects of `store` below `/s3`, and `pages` beside them.
-    pub fn new(store: S, config: FrontDoorConfig, pages: P) -> Portal<S, P> {
-        let config = FrontDoorConfig {
+impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
+    /// Serves `store` below `/s3`, and `pages` on all other paths.
+    pub fn new(store: S, config: S3ServerConfig, pages: P) -> Portal<S, P> {
+        let config = S3ServerConfig {
             prefix: Some(S3_PREFIX.to_owned()),
             ..config
         };
-        let door = FrontDoor::new(store, config);
-        Portal { door, pages }
+        let server = S3Server::new(store, config);
+        Portal { server, pages }
     }
 
-    /// Serves the ports until `shutdown` ends, as [`FrontDoor::serve`] does.
+    /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(self, ports, shutdown).await;
     }
 
-    /// Finds out who asks, and reads the body.
-    async fn visit(&self, parts: &mut Parts, intake: &Intake) -> Result<Visit, Fault> {
+    /// Authenticates an application request and reads its body.
+    async fn read_request(&self, parts: &mut Parts, raw_body: &RawBody) -> Result<PortalRequest, S3Error> {
         let (visitor, body) = match parts.headers.get(AUTHORIZATION) {
-            None => (Visitor::Stranger, Bytes::new()),
-            Some(said) => match bearer(said) {
+            None => (PortalCaller::Stranger, Bytes::new()),
+            Some(authorization) => match bearer(authorization) {
                 Some(token) => (
-                    Visitor::Bearer(token),
-                    self.body(parts, intake, Payload::Unsigned).await?,
+                    PortalCaller::Bearer(token),
+                    self.body(parts, raw_body, Payload::Unsigned).await?,
                 ),
-                None => self.signed(parts, intake).await?,
+                None => self.read_signed(parts, raw_body).await?,
             },
         };
-        Ok(Visit {
+        Ok(PortalRequest {
             method: parts.method.clone(),
             uri: parts.uri.clone(),
             headers: parts.headers.clone(),
@@ -139,86 +146,96 @@ impl<S: ObjectStore, P: Pages> Portal<S, P> {
         })
     }
 
-    /// Who signed the request. Signers of other services than S3 cover the hash of the body without saying it in a header.
-    async fn signed(&self, parts: &mut Parts, intake: &Intake) -> Result<(Visitor, Bytes), Fault> {
+    /// Verifies the signature and reads the body. Signers for services other than S3 sign the body's hash without
+    /// sending it in a header.
+    async fn read_signed(&self, parts: &mut Parts, raw_body: &RawBody) -> Result<(PortalCaller, Bytes), S3Error> {
         if parts.headers.contains_key(HASH_HEADER) {
             let (visitor, payload) = self.authenticate(parts).await?;
-            return Ok((visitor, self.body(parts, intake, payload).await?));
+            return Ok((visitor, self.body(parts, raw_body, payload).await?));
         }
-        let body = self.body(parts, intake, Payload::Unsigned).await?;
+        let body = self.body(parts, raw_body, Payload::Unsigned).await?;
         let hash = HeaderValue::try_from(hex(&Sha256::digest(&body))).map_err(|_| Code::InternalError)?;
         parts.headers.insert(HASH_HEADER, hash);
         let (visitor, _) = self.authenticate(parts).await?;
         Ok((visitor, body))
     }
 
-    async fn authenticate(&self, parts: &Parts) -> Result<(Visitor, Payload), Fault> {
+    async fn authenticate(&self, parts: &Parts) -> Result<(PortalCaller, Payload), S3Error> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let (path, now) = (parts.uri.path(), (self.config().clock)());
         let find = async |key: AccessKey| {
-            let stored = self.door.store().credential(&key);
-            self.pages.credential(parts, &key, stored).await.map_err(Fault::from)
+            let stored = self.server.store().credential(&key);
+            self.pages.credential(parts, &key, stored).await.map_err(S3Error::from)
         };
-        let who = auth::authenticate(parts, &query, path, auth::Service::S3, &self.config().region, now, find).await?;
-        let visitor = match who.caller {
-            Caller::Key(key) => Visitor::Key(key),
-            Caller::Anonymous => Visitor::Stranger,
+        let identity =
+            auth::authenticate(parts, &query, path, auth::Service::S3, &self.config().region, now, find).await?;
+        let visitor = match identity.caller {
+            Caller::Key(key) => PortalCaller::Key(key),
+            Caller::Anonymous => PortalCaller::Stranger,
         };
-        Ok((visitor, who.payload))
+        Ok((visitor, identity.payload))
     }
 
-    async fn body(&self, parts: &Parts, intake: &Intake, payload: Payload) -> Result<Bytes, Fault> {
+    async fn body(&self, parts: &Parts, raw_body: &RawBody, payload: Payload) -> Result<Bytes, S3Error> {
         let idle = Duration::from_millis(self.config().body_idle_timeout_ms);
-        let intake = intake.clone();
-        let arrival = Arrival { intake, payload, idle };
+        let raw_body = raw_body.clone();
+        let arrival = UnreadBody {
+            raw_body,
+            payload,
+            idle,
+        };
         arrival.document(&parts.headers, BODY_MAX_BYTES).await
     }
 }
 
 /// The token in an `Authorization` header, if it has one.
-fn bearer(said: &HeaderValue) -> Option<String> {
-    let (scheme, token) = said.to_str().ok()?.trim().split_once(' ')?;
+fn bearer(authorization: &HeaderValue) -> Option<String> {
+    let (scheme, token) = authorization.to_str().ok()?.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
 }
 
-impl<S: ObjectStore, P: Pages> Site for Portal<S, P> {
-    fn config(&self) -> &FrontDoorConfig {
-        &self.door.door.config
+impl<S: ObjectStore, P: PortalHandler> RequestHandler for Portal<S, P> {
+    fn config(&self) -> &S3ServerConfig {
+        &self.server.state.config
     }
 
-    async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if is_below(S3_PREFIX, request.uri().path()) {
-            let mut response = self.door.handle(request, activity).await;
-            keep_apart(response.headers_mut());
+            let mut response = self.server.handle(request, activity).await;
+            sandbox(response.headers_mut());
             return response;
         }
         let (mut parts, incoming) = request.into_parts();
-        let intake = Intake::new(incoming, &parts.headers);
-        let occasion = Occasion {
+        let raw_body = RawBody::new(incoming, &parts.headers);
+        let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
-            request_id: self.door.door.request_id(),
-            notes: intake.notes.clone(),
+            request_id: self.server.state.request_id(),
+            details: raw_body.details.clone(),
         };
-        let visit = self.visit(&mut parts, &intake).await;
-        let (answer, body) = self.pages.answer(visit.map_err(unproven)).await.into_parts();
+        let portal_request = self.read_request(&mut parts, &raw_body).await;
+        let (response, body) = self
+            .pages
+            .answer(portal_request.map_err(portal_error))
+            .await
+            .into_parts();
         let content = match parts.method {
             Method::HEAD => Content::Absent(body.len() as u64),
             _ => Content::Short(body),
         };
-        let answer = Answer {
-            status: answer.status,
-            headers: answer.headers,
+        let response = S3Response {
+            status: response.status,
+            headers: response.headers,
             content,
         };
-        let prospect = intake.settle(parts.version).await;
-        let mut response = respond(Ok(answer), occasion);
+        let keep_alive = raw_body.discard_remainder(parts.version).await;
+        let mut response = respond(Ok(response), response_context);
         if let Ok(region) = HeaderValue::from_str(&self.config().region) {
             let name = HeaderName::from_static("x-amz-bucket-region");
             response.headers_mut().insert(name, region);
         }
-        if prospect == Prospect::Close {
-            activity.leave_unread();
+        if keep_alive == KeepAlive::Close {
+            activity.mark_body_unread();
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(CONNECTION, close);
         }
@@ -226,29 +243,29 @@ impl<S: ObjectStore, P: Pages> Site for Portal<S, P> {
     }
 }
 
-impl<S: ItemStore, P: Pages> Portal<S, P> {
+impl<S: ItemStore, P: PortalHandler> Portal<S, P> {
     /// Like [`Portal::serve`], and also serves the K2V API below `/k2v`. Signatures cover that prefix.
     pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        let k2v = K2v::new(&self.door, K2V_PREFIX);
-        let site = WithK2v(self.clone(), k2v.clone());
-        k2v.serve_in(&site, ports, shutdown).await;
+        let k2v = K2v::new(&self.server, K2V_PREFIX);
+        let handler = WithK2v(self.clone(), k2v.clone());
+        k2v.serve_in(&handler, ports, shutdown).await;
     }
 }
 
 /// A portal that also serves K2V.
 struct WithK2v<S, P>(Portal<S, P>, K2v<S>);
 
-impl<S: ItemStore, P: Pages> Site for WithK2v<S, P> {
-    fn config(&self) -> &FrontDoorConfig {
+impl<S: ItemStore, P: PortalHandler> RequestHandler for WithK2v<S, P> {
+    fn config(&self) -> &S3ServerConfig {
         self.0.config()
     }
 
-    async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if !is_below(K2V_PREFIX, request.uri().path()) {
-            return self.0.answer(request, activity).await;
+            return self.0.respond_to(request, activity).await;
         }
-        let mut response = self.1.answer(request, activity).await;
-        keep_apart(response.headers_mut());
+        let mut response = self.1.respond_to(request, activity).await;
+        sandbox(response.headers_mut());
         response
     }
 }
@@ -259,8 +276,8 @@ impl<S, P: Clone> Clone for WithK2v<S, P> {
     }
 }
 
-/// What people store is shown on the site of the pages, and must not act for them.
-fn keep_apart(headers: &mut HeaderMap) {
+/// Stored objects share an origin with the application, so browsers must not run them with its privileges.
+fn sandbox(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
@@ -270,18 +287,18 @@ fn is_below(prefix: &str, path: &str) -> bool {
     below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
 }
 
-fn unproven(fault: Fault) -> Unproven {
-    Unproven {
-        status: fault.code.status(),
-        code: fault.code.name(),
-        message: fault.message.into_owned(),
+fn portal_error(error: S3Error) -> PortalError {
+    PortalError {
+        status: error.code.status(),
+        code: error.code.name(),
+        message: error.message.into_owned(),
     }
 }
 
 impl<S, P: Clone> Clone for Portal<S, P> {
     fn clone(&self) -> Portal<S, P> {
         Portal {
-            door: self.door.clone(),
+            server: self.server.clone(),
             pages: self.pages.clone(),
         }
     }
@@ -290,7 +307,7 @@ impl<S, P: Clone> Clone for Portal<S, P> {
 impl<S, P> fmt::Debug for Portal<S, P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Portal")
-            .field("door", &self.door)
+            .field("server", &self.server)
             .finish_non_exhaustive()
     }
 }

@@ -7,10 +7,10 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
 use crate::bucket::BucketName;
-use crate::http::answer::{Answer, Content};
+use crate::http::response::{Content, S3Response};
 use crate::http::uri;
 use crate::s3::config::Health;
-use crate::s3::door::Door;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
 pub(super) const HEALTH_PATH: &str = "/health";
@@ -21,7 +21,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
-    /// Whether the process responds. A restart does not help a node that lacks a quorum.
+    /// Whether the process responds. A restart does not help a node that has no quorum.
     Liveness,
     /// Whether the node can serve requests.
     Readiness,
@@ -43,7 +43,7 @@ impl Probe {
     }
 }
 
-impl<S: ObjectStore> Door<S> {
+impl<S: ObjectStore> ServerState<S> {
     /// The probe that a request is, unless it addresses an existing bucket. Nodes can also have host names below the domain.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
         let probe = Probe::of(parts)?;
@@ -68,7 +68,7 @@ impl<S: ObjectStore> Door<S> {
         }
     }
 
-    pub(super) async fn answer_probe(&self, probe: Probe) -> Answer {
+    pub(super) async fn probe_response(&self, probe: Probe) -> S3Response {
         let health = match probe {
             Probe::Liveness => Health::Well("{\"alive\":true}\n".to_owned()),
             Probe::Readiness => (self.config.health)().await,
@@ -77,7 +77,7 @@ impl<S: ObjectStore> Door<S> {
             Health::Well(text) => (StatusCode::OK, text),
             Health::Unwell(text) => (StatusCode::SERVICE_UNAVAILABLE, text),
         };
-        Answer {
+        S3Response {
             status,
             headers: HeaderMap::from_iter([
                 (CONTENT_TYPE, HeaderValue::from_static("application/json")),

@@ -1,4 +1,4 @@
-//! Connections: accepting them, their limits, and their orderly end.
+//! Accepting connections, enforcing their limits, and shutting them down gracefully.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -21,8 +21,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::FrontDoor;
-use crate::http::answer::ResponseBody;
+use super::S3Server;
 use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::descriptors::outside_reserve;
@@ -31,38 +30,40 @@ use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::connection::socket::Socket;
 use crate::http::connection::tls::Certificates;
+use crate::http::response::ResponseBody;
 use crate::object::Timestamp;
-use crate::s3::config::FrontDoorConfig;
+use crate::s3::config::S3ServerConfig;
 use crate::store::ObjectStore;
 
-/// The most headers of a request.
+/// The maximum number of headers in a request.
 pub(super) const HEADERS_MAX: usize = 200;
-/// How long to wait when the system has no file handles left, or no connection can be spared for a new one.
+/// The backoff when the process has no file descriptors left, or no connection can be evicted for a new one.
 const RETRY_MS: u64 = 100;
 /// Each port accepts this many connections even from the reserve of file descriptors, so that a crowded port blocks no other.
 const CONNECTIONS_MIN: usize = 8;
-/// How long the orderly end of an overdue connection may take.
+/// How long the graceful shutdown of a connection that has timed out may take.
 const OVERDUE_GRACE_MS: u64 = 1_000;
 
-/// How long a connection without a request is left open when the server stops: longer than a round trip around the world.
-/// What a client is sending when its connection is closed is lost, and nobody can tell it whether it was carried out. One that
-/// sends all the time has heard by then that it is to go elsewhere.
+/// How long an idle connection stays open at shutdown, which is longer than a round trip around the world.
+///
+/// A request that is in transit when the connection closes is lost, and its client cannot know whether it was executed.
+/// Within this time, a busy client receives a response with `Connection: close` and moves elsewhere.
 const LAST_REQUEST_MS: u64 = 500;
 
-/// What answers the requests of a port.
-pub(crate) trait Site: Clone + Send + Sync + 'static {
-    /// The limits of its connections.
-    fn config(&self) -> &FrontDoorConfig;
+/// The request handler of a port.
+pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
+    /// The configuration with the connection limits.
+    fn config(&self) -> &S3ServerConfig;
 
-    /// Answers one request.
-    fn answer(
+    /// Handles one request.
+    fn respond_to(
         &self,
         request: Request<Incoming>,
         activity: &Activity,
     ) -> impl Future<Output = Response<ResponseBody>> + Send;
 
     /// Serves the requests of one connection.
-    fn converse<C>(
+    fn serve_requests<C>(
         &self,
         connection: C,
         peer: Peer,
@@ -72,77 +73,78 @@ pub(crate) trait Site: Clone + Send + Sync + 'static {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        converse(self, connection, peer, activity, shutdown)
+        serve_requests(self, connection, peer, activity, shutdown)
     }
 }
 
 /// The connections of one port.
 struct Connections<S> {
-    site: S,
+    handler: S,
     certificates: Option<Certificates>,
-    /// Whether the server is about to stop; closed when it does.
-    leaving: watch::Receiver<bool>,
+    /// Becomes `true` when the shutdown delay starts. The channel closes when the server stops.
+    draining: watch::Receiver<bool>,
     tasks: JoinSet<()>,
     activities: HashMap<Id, Activity>,
-    /// How many there were when the log last said that there are too many.
-    crowded: Option<usize>,
+    /// The number of connections when the limit was last logged as reached.
+    warned_at: Option<usize>,
 }
 
-impl<S: ObjectStore> Site for FrontDoor<S> {
-    fn config(&self) -> &FrontDoorConfig {
-        &self.door.config
+impl<S: ObjectStore> RequestHandler for S3Server<S> {
+    fn config(&self) -> &S3ServerConfig {
+        &self.state.config
     }
 
-    async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         self.handle(request, activity).await
     }
 }
 
-impl<S: ObjectStore> FrontDoor<S> {
-    /// Serves the listeners until `shutdown` ends, and for [`FrontDoorConfig::shutdown_delay_ms`] more, in which clients are
-    /// told to close their connections. Then no connection is accepted, idle ones are closed, and open requests have
-    /// [`FrontDoorConfig::shutdown_grace_ms`] to end. Dropping the future ends everything at once.
+impl<S: ObjectStore> S3Server<S> {
+    /// Serves the listeners until `shutdown` completes, and then for [`S3ServerConfig::shutdown_delay_ms`], during
+    /// which responses ask clients to close their connections. After that, no connections are accepted, idle ones are
+    /// closed, and requests in progress have [`S3ServerConfig::shutdown_grace_ms`] to finish. Dropping the future
+    /// aborts all connections immediately.
     pub async fn serve(&self, listeners: Vec<TcpListener>, shutdown: impl Future<Output = ()>) {
         let ports = listeners.into_iter().map(Port::from);
         self.serve_ports(ports.collect(), shutdown).await;
     }
 
-    /// Like [`FrontDoor::serve`], on ports some of which speak TLS.
+    /// Like [`S3Server::serve`], on ports that may use TLS.
     pub async fn serve_ports(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(self, ports, shutdown).await;
     }
 
-    /// Serves one connection, over TCP or anything like it, until it ends or `shutdown` does.
+    /// Serves one connection over any byte stream, until it closes or `shutdown` completes.
     pub async fn serve_connection<C>(&self, connection: C, shutdown: impl Future<Output = ()>)
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let activity = new_activity(&self.door.config);
-        converse(self, connection, Peer::default(), activity, shutdown).await;
+        let activity = new_activity(&self.state.config);
+        serve_requests(self, connection, Peer::default(), activity, shutdown).await;
     }
 }
 
-/// Serves the ports as [`FrontDoor::serve`] does.
-pub(crate) async fn serve(site: &impl Site, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-    let (leave, leaving) = watch::channel(false);
+/// Serves the ports as [`S3Server::serve`] does.
+pub(crate) async fn serve(handler: &impl RequestHandler, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+    let (start_draining, draining) = watch::channel(false);
     let mut loops = JoinSet::new();
     for port in ports {
-        let connections = Connections::new(site.clone(), port.certificates, leaving.clone());
+        let connections = Connections::new(handler.clone(), port.certificates, draining.clone());
         loops.spawn(connections.accept(port.listener));
     }
     shutdown.await;
-    let delay_ms = site.config().shutdown_delay_ms;
+    let delay_ms = handler.config().shutdown_delay_ms;
     if delay_ms > 0 {
-        leave.send_replace(true);
+        start_draining.send_replace(true);
         sleep(Duration::from_millis(delay_ms)).await;
     }
-    drop(leave);
+    drop(start_draining);
     while loops.join_next().await.is_some() {}
 }
 
-/// Does the handshake, if there is to be one, and answers the requests that follow.
-async fn welcome(
-    site: &impl Site,
+/// Performs the TLS handshake if the port uses TLS, and then serves the connection.
+async fn handshake_and_serve(
+    handler: &impl RequestHandler,
     stream: TcpStream,
     certificates: Option<Certificates>,
     activity: Activity,
@@ -150,7 +152,7 @@ async fn welcome(
 ) {
     let peer = Peer::of(&stream);
     let Some(certificates) = certificates else {
-        return site.converse(stream, peer, activity, shutdown).await;
+        return handler.serve_requests(stream, peer, activity, shutdown).await;
     };
     // Boxed, so that a plain connection does not carry the state of TLS.
     Box::pin(async move {
@@ -164,7 +166,7 @@ async fn welcome(
             return;
         };
         let peer = peer.with_tls(stream.get_ref().1.protocol_version());
-        site.converse(stream, peer, activity, shutdown).await;
+        handler.serve_requests(stream, peer, activity, shutdown).await;
     })
     .await;
 }
@@ -177,15 +179,15 @@ pub(super) async fn before_first_request<T>(
 ) -> Option<T> {
     tokio::select! {
         result = step => Some(result),
-        // The time for the first request runs already.
-        () = activity.overdue() => None,
-        () = activity.dismissed() => None,
+        // The timeout for the first request is already running.
+        () = activity.timed_out() => None,
+        () = activity.evicted() => None,
         () = async { shutdown.await; sleep(Duration::from_millis(LAST_REQUEST_MS)).await } => None,
     }
 }
 
-pub(super) async fn converse<C>(
-    site: &impl Site,
+pub(super) async fn serve_requests<C>(
+    handler: &impl RequestHandler,
     connection: C,
     peer: Peer,
     activity: Activity,
@@ -194,17 +196,17 @@ pub(super) async fn converse<C>(
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(|mut request: Request<Incoming>| {
-        let client = site.config().proxies.client(peer, request.headers());
+        let client = handler.config().proxies.client(peer, request.headers());
         request.extensions_mut().insert(client);
-        let (site, activity) = (site.clone(), activity.clone());
+        let (handler, activity) = (handler.clone(), activity.clone());
         async move {
             let version = request.version();
             let open = activity.open(version);
-            let response = site.answer(request, &activity).await;
-            Ok::<_, Infallible>(hand_over(response, version, &activity, open))
+            let response = handler.respond_to(request, &activity).await;
+            Ok::<_, Infallible>(prepare_response(response, version, &activity, open))
         }
     });
-    let config = site.config();
+    let config = handler.config();
     let builder = builder(config);
     let socket = Socket::new(connection, activity.clone());
     let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
@@ -219,13 +221,13 @@ pub(super) async fn converse<C>(
 }
 
 /// Prepares a response for the HTTP library. Its request stays open until the body has been sent.
-pub(super) fn hand_over(
+pub(super) fn prepare_response(
     mut response: Response<ResponseBody>,
     version: Version,
     activity: &Activity,
     open: OpenRequest,
 ) -> Response<OpenBody<ResponseBody>> {
-    if activity.has_to_say_that_it_leaves(version) {
+    if activity.must_announce_close(version) {
         response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -239,25 +241,25 @@ pub(super) fn hand_over(
     if let Ok(date) = HeaderValue::try_from(clock::http(now)) {
         response.headers_mut().insert(DATE, date);
     }
-    open.until_the_end_of(response)
+    open.attach_to(response)
 }
 
 /// Drives a connection of the HTTP library until it ends, times out, is evicted or is shut down.
 pub(super) async fn supervise<C: Future>(
     mut connection: Pin<&mut C>,
     close_gracefully: impl FnOnce(Pin<&mut C>),
-    config: &FrontDoorConfig,
+    config: &S3ServerConfig,
     activity: &Activity,
     shutdown: impl Future<Output = ()>,
 ) {
     let grace_ms = tokio::select! {
-        // What goes wrong on a connection concerns its client alone, who knows.
+        // A connection error affects only that client, which sees it too, so it is not logged.
         _ = connection.as_mut() => return,
-        () = activity.dismissed() => return,
-        () = activity.overdue() => OVERDUE_GRACE_MS,
+        () = activity.evicted() => return,
+        () = activity.timed_out() => OVERDUE_GRACE_MS,
         () = shutdown => {
-            activity.leave();
-            // HTTP/2 tells the client which requests were taken.
+            activity.close_gracefully();
+            // HTTP/2 reports to the client which requests were accepted, so it needs no delay.
             let last_ms = if activity.has_streams() { 0 } else { LAST_REQUEST_MS };
             let last_ms = last_ms.min(config.shutdown_grace_ms);
             if timeout(Duration::from_millis(last_ms), connection.as_mut()).await.is_ok() {
@@ -270,134 +272,134 @@ pub(super) async fn supervise<C: Future>(
     let _ = timeout(Duration::from_millis(grace_ms), connection).await;
 }
 
-impl<S: Site> Connections<S> {
-    fn new(site: S, certificates: Option<Certificates>, leaving: watch::Receiver<bool>) -> Connections<S> {
+impl<S: RequestHandler> Connections<S> {
+    fn new(handler: S, certificates: Option<Certificates>, draining: watch::Receiver<bool>) -> Connections<S> {
         Connections {
-            site,
+            handler,
             certificates,
-            leaving,
+            draining,
             tasks: JoinSet::new(),
             activities: HashMap::new(),
-            crowded: None,
+            warned_at: None,
         }
     }
 
     async fn accept(mut self, listener: TcpListener) {
-        // A client that was accepted when there was no place for it.
+        // A connection that was accepted while the port was at its limit.
         let mut waiting: Option<TcpStream> = None;
         loop {
             waiting = waiting.and_then(|stream| self.admit(stream).err());
             let accepted = tokio::select! {
-                changed = self.leaving.changed() => match changed {
+                changed = self.draining.changed() => match changed {
                     Ok(()) => {
-                        self.activities.values().for_each(Activity::leave);
+                        self.activities.values().for_each(Activity::close_gracefully);
                         continue;
                     }
                     Err(_) => break,
                 },
                 Some(ended) = self.tasks.join_next_with_id() => {
-                    self.forget(ended);
+                    self.remove_finished(ended);
                     continue;
                 }
                 accepted = listener.accept(), if waiting.is_none() => accepted,
                 () = sleep(Duration::from_millis(RETRY_MS)), if waiting.is_some() => {
-                    self.make_room();
+                    self.evict_connection();
                     continue;
                 }
             };
             match accepted {
-                Ok((stream, _)) => waiting = self.admit(stream).inspect_err(|_| self.make_room()).err(),
-                Err(error) if is_of_one_client(&error) => {}
+                Ok((stream, _)) => waiting = self.admit(stream).inspect_err(|_| self.evict_connection()).err(),
+                Err(error) if is_connection_error(&error) => {}
                 Err(_) => {
-                    self.make_room();
+                    self.evict_connection();
                     sleep(Duration::from_millis(RETRY_MS)).await;
                 }
             }
         }
-        self.take_last(listener);
+        self.drain_backlog(listener);
         while self.tasks.join_next().await.is_some() {}
     }
 
-    /// Takes those who have connected by now, for they would be cut off, and closes the listener.
-    fn take_last(&mut self, listener: TcpListener) {
+    /// Accepts the connections in the backlog, which would otherwise be reset, and closes the listener.
+    fn drain_backlog(&mut self, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
-        while self.has_room()
+        while self.has_capacity()
             && let Ok((stream, _)) = listener.accept()
         {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            stream.into_iter().for_each(|stream| self.begin(stream));
+            stream.into_iter().for_each(|stream| self.spawn_connection(stream));
         }
     }
 
     /// Starts to serve a connection, or returns it if it has to wait.
     fn admit(&mut self, stream: TcpStream) -> Result<(), TcpStream> {
         let stream = match self.tasks.len() {
-            _ if !self.has_room() => return Err(stream),
+            _ if !self.has_capacity() => return Err(stream),
             ..CONNECTIONS_MIN => stream,
             _ => outside_reserve(stream)?,
         };
-        self.begin(stream);
+        self.spawn_connection(stream);
         Ok(())
     }
 
-    fn has_room(&self) -> bool {
-        self.tasks.len() < self.site.config().connections_max
+    fn has_capacity(&self) -> bool {
+        self.tasks.len() < self.handler.config().connections_max
     }
 
-    fn begin(&mut self, stream: TcpStream) {
-        // Small answers must not wait for the acknowledgement of earlier ones.
+    fn spawn_connection(&mut self, stream: TcpStream) {
+        // Disable Nagle's algorithm, so that small responses do not wait for the acknowledgement of earlier ones.
         let _ = stream.set_nodelay(true);
-        let activity = new_activity(self.site.config());
-        if *self.leaving.borrow() {
-            activity.leave();
+        let activity = new_activity(self.handler.config());
+        if *self.draining.borrow() {
+            activity.close_gracefully();
         }
-        let (site, certificates) = (self.site.clone(), self.certificates.clone());
-        let (mut stopped, watched) = (self.leaving.clone(), activity.clone());
+        let (handler, certificates) = (self.handler.clone(), self.certificates.clone());
+        let (mut stopped, watched) = (self.draining.clone(), activity.clone());
         let connection = Box::pin(async move {
             let shutdown = async { while stopped.changed().await.is_ok() {} };
-            welcome(&site, stream, certificates, watched, shutdown).await;
+            handshake_and_serve(&handler, stream, certificates, watched, shutdown).await;
         });
-        let downloads = self.site.config().downloads.clone();
+        let downloads = self.handler.config().downloads.clone();
         let task = self
             .tasks
             .spawn(downloads::run(connection, activity.clone(), downloads));
         self.activities.insert(task.id(), activity);
     }
 
-    fn forget(&mut self, ended: Result<(Id, ()), JoinError>) {
+    fn remove_finished(&mut self, ended: Result<(Id, ()), JoinError>) {
         let id = ended.map_or_else(|error| error.id(), |(id, ())| id);
         self.activities.remove(&id);
-        // It is said again when it happens again, not for each client.
-        self.crowded = self.crowded.filter(|crowd| self.tasks.len() > crowd / 2);
+        // Rearm the warning once the connections have halved, so that it is logged per overload and not per client.
+        self.warned_at = self.warned_at.filter(|count| self.tasks.len() > count / 2);
     }
 
-    /// Ends the connection that can be spared most readily, if there is one; otherwise the new client waits for its turn.
-    fn make_room(&mut self) {
+    /// Closes the best candidate for eviction. If there is none, the new connection has to wait.
+    fn evict_connection(&mut self) {
         let connections = self.tasks.len();
-        if self.crowded.is_none() {
-            self.crowded = Some(connections);
+        if self.warned_at.is_none() {
+            self.warned_at = Some(connections);
             warn!(
                 connections,
                 "connection limit reached; closing the longest-idle connections to accept new ones"
             );
         }
-        let spared = self
+        let candidates = self
             .activities
             .values()
-            .filter_map(|activity| Some((activity.spare()?, activity)));
-        if let Some((_, activity)) = spared.max_by_key(|(spare, _)| *spare) {
-            activity.dismiss();
+            .filter_map(|activity| Some((activity.eviction_priority()?, activity)));
+        if let Some((_, activity)) = candidates.max_by_key(|(rank, _)| *rank) {
+            activity.evict();
         }
     }
 }
 
-fn builder(config: &FrontDoorConfig) -> Builder<TokioExecutor> {
+fn builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // `Activity` has limits for both versions.
+        // `Activity` enforces the timeouts for both HTTP versions.
         .header_read_timeout(None)
-        // The library insists on 8 KiB.
+        // The library requires at least 8 KiB.
         .max_buf_size(config.header_max_bytes.max(8192))
         .max_headers(HEADERS_MAX);
     builder
@@ -406,11 +408,11 @@ fn builder(config: &FrontDoorConfig) -> Builder<TokioExecutor> {
     builder
 }
 
-fn is_of_one_client(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
     [ConnectionAborted, ConnectionReset, Interrupted].contains(&error.kind())
 }
 
-fn new_activity(config: &FrontDoorConfig) -> Activity {
+fn new_activity(config: &S3ServerConfig) -> Activity {
     Activity::new(config.header_read_timeout_ms, config.idle_timeout_ms)
 }

@@ -1,4 +1,4 @@
-//! Dates as S3 writes them, and the wall clock they are compared with.
+//! The date formats of S3, and the wall clock that request dates are compared with.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,12 +20,12 @@ const ISO: &[BorrowedFormatItem<'_>] = format_description!(
 /// The first and the last second of the years 0 to 9999.
 const SECONDS_RANGE: (i64, i64) = (-62_167_219_200, 253_402_300_799);
 
-/// A moment, in seconds since the Unix epoch; may lie before it.
+/// A point in time, in seconds since the Unix epoch. It is negative before the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WallTime(i64);
 
 impl WallTime {
-    /// The moment so many seconds after the epoch.
+    /// Creates a time from seconds since the epoch.
     pub const fn from_seconds(seconds: i64) -> WallTime {
         WallTime(seconds)
     }
@@ -36,7 +36,7 @@ impl WallTime {
     }
 }
 
-/// What the clock of this machine says.
+/// Reads the system clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the default; a simulation sets its own clock"
@@ -48,7 +48,7 @@ pub(crate) fn system() -> WallTime {
     WallTime(i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// `YYYYMMDD'T'HHMMSS'Z'`.
+/// Parses the compact format, `YYYYMMDD'T'HHMMSS'Z'`.
 pub(crate) fn parse_compact(text: &str) -> Option<WallTime> {
     // The length rules out a sign in front of the year.
     let time = PrimitiveDateTime::parse(text, COMPACT)
@@ -57,9 +57,10 @@ pub(crate) fn parse_compact(text: &str) -> Option<WallTime> {
     Some(WallTime(time.assume_utc().unix_timestamp()))
 }
 
-/// A date such as `2026`, `2026-01-31`, `2026-01-31T12:00Z` or `2026-01-31T12:00:00.5+02:00`, in UTC unless it has an offset.
+/// Parses a date such as `2026`, `2026-01-31`, `2026-01-31T12:00Z` or `2026-01-31T12:00:00.5+02:00`, in UTC unless it
+/// has an offset.
 ///
-/// A day beyond the end of its month counts into the next month, because stored policies can have such dates.
+/// A day beyond the end of its month rolls over into the next month, because stored policies can contain such dates.
 pub(crate) fn parse_iso(text: &str) -> Option<WallTime> {
     let mut parsed = Parsed::new();
     let rest = parsed.parse_items(text.as_bytes(), ISO).ok()?;
@@ -73,17 +74,18 @@ pub(crate) fn parse_iso(text: &str) -> Option<WallTime> {
     rest.is_empty().then_some(WallTime(seconds))
 }
 
-/// The compact form of a date in HTTP form.
-pub(crate) fn compact_of_http(text: &str) -> Option<String> {
+/// Converts an HTTP date to the compact format.
+pub(crate) fn http_to_compact(text: &str) -> Option<String> {
     let seconds = parse_http(text)?.seconds();
     let iso = iso(WallTime(i64::try_from(seconds).ok()?));
     Some(iso.replace(['-', ':'], ""))
 }
 
-/// A date in one of the three forms that HTTP knows. Many programs write the time zone as mails do.
+/// Parses any of the three HTTP date formats. Also accepts the zones `+0000` and `-0000` of email dates, which many
+/// clients send.
 pub(crate) fn parse_http(text: &str) -> Option<Timestamp> {
-    let as_in_mail = text.strip_suffix("+0000").or_else(|| text.strip_suffix("-0000"));
-    let time = match as_in_mail {
+    let without_zone = text.strip_suffix("+0000").or_else(|| text.strip_suffix("-0000"));
+    let time = match without_zone {
         Some(date) => httpdate::parse_http_date(&format!("{date}GMT")),
         None => httpdate::parse_http_date(text),
     };
@@ -92,7 +94,7 @@ pub(crate) fn parse_http(text: &str) -> Option<Timestamp> {
     Some(Timestamp::from_ms(since_epoch.as_secs() * 1000))
 }
 
-/// A date in the compact form or in that of HTTP, on whichever day of the week it is said to be.
+/// Parses a date in the compact or the HTTP format, ignoring a wrong day of the week.
 pub(crate) fn parse_any(text: &str) -> Option<WallTime> {
     const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
     let of_http = || {
@@ -103,21 +105,21 @@ pub(crate) fn parse_any(text: &str) -> Option<WallTime> {
     parse_compact(text).or_else(of_http)
 }
 
-/// A date in the form of HTTP headers.
+/// Formats a time as an HTTP date.
 pub(crate) fn http(time: Timestamp) -> String {
-    // The formatter knows years up to 9999.
+    // The formatter supports years up to 9999.
     let seconds = time.seconds().min(253_402_300_799);
     httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
-/// `YYYY-MM-DD'T'HH:MM:SS'Z'`.
+/// Formats a time as `YYYY-MM-DD'T'HH:MM:SS'Z'`.
 pub(crate) fn iso(time: WallTime) -> String {
     let mut text = String::with_capacity(20);
     push_iso(&mut text, time, "Z");
     text
 }
 
-/// `YYYY-MM-DD'T'HH:MM:SS.mmm'Z'`.
+/// Formats a time as `YYYY-MM-DD'T'HH:MM:SS.mmm'Z'`.
 pub(crate) fn iso_ms(time: Timestamp) -> String {
     let mut text = String::with_capacity(24);
     push_iso(
@@ -128,7 +130,7 @@ pub(crate) fn iso_ms(time: Timestamp) -> String {
     text
 }
 
-/// Adds `YYYY-MM-DD'T'HH:MM:SS` and the end.
+/// Appends `YYYY-MM-DD'T'HH:MM:SS`, followed by `end`.
 pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
     let time = OffsetDateTime::from_unix_timestamp(time.0.clamp(SECONDS_RANGE.0, SECONDS_RANGE.1));
     let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
@@ -149,7 +151,7 @@ pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
     text.push_str(end);
 }
 
-/// Adds a number below 100 in two digits. A listing has thousands of them, for which formatting is slow.
+/// Appends a number below 100 as two digits. `format!` is too slow for the thousands of numbers in a listing.
 fn push_two(text: &mut String, number: i64) {
     for digit in [number / 10 % 10, number % 10] {
         text.push(char::from(b'0' + digit.unsigned_abs() as u8));
@@ -161,22 +163,22 @@ mod tests {
     use super::*;
     use proptest::prelude::{prop_assert_eq, proptest};
 
-    /// As many as there are before the year 10000.
+    /// The number of seconds from the epoch to the year 10000.
     const SECONDS: u64 = 253_402_300_800;
 
     proptest! {
-        /// Clients send back when an object was last modified.
+        /// Clients send `Last-Modified` values back in conditional requests.
         #[test]
-        fn whole_seconds_come_back(seconds in 0..SECONDS) {
+        fn http_dates_round_trip_to_the_second(seconds in 0..SECONDS) {
             let text = http(Timestamp::from_ms(seconds * 1000 + 999));
             prop_assert_eq!(parse_http(&text), Some(Timestamp::from_ms(seconds * 1000)));
-            let compact = compact_of_http(&text).and_then(|text| parse_compact(&text));
+            let compact = http_to_compact(&text).and_then(|text| parse_compact(&text));
             prop_assert_eq!(compact, i64::try_from(seconds).ok().map(WallTime));
         }
     }
 
     #[test]
-    fn the_time_zone_may_be_a_number() {
+    fn http_date_accepts_a_numeric_utc_offset() {
         let expected = parse_http("Fri, 24 May 2013 00:00:00 GMT");
         assert!(expected.is_some());
         for zone in ["+0000", "-0000"] {
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_go_both_ways() {
+    fn dates_round_trip_and_malformed_ones_are_rejected() {
         assert_eq!(parse_compact("20130524T000000Z"), Some(WallTime(1_369_353_600)));
         assert_eq!(
             parse_compact("20000229T235959Z").map(iso).as_deref(),
@@ -246,7 +248,7 @@ mod tests {
             Some(Timestamp::from_ms(1_369_353_600_000))
         );
         assert_eq!(
-            compact_of_http("Fri, 24 May 2013 00:00:00 GMT").as_deref(),
+            http_to_compact("Fri, 24 May 2013 00:00:00 GMT").as_deref(),
             Some("20130524T000000Z")
         );
         assert_eq!(

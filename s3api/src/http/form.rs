@@ -1,4 +1,4 @@
-//! Forms as browsers send them (`multipart/form-data`, RFC 7578): short fields, and behind them a file that streams.
+//! A parser for browser forms (`multipart/form-data`, RFC 7578): short fields, followed by a file that is streamed.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -10,37 +10,37 @@ use futures_util::StreamExt as _;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use memchr::memmem;
 
-use super::fault::{Code, Fault};
+use super::error::{Code, S3Error};
 use super::uri::decode_bytes;
 use crate::body::ByteSource;
 use crate::error::BodyError;
 
-/// All that can stand in front of the file.
+/// The maximum size of the body before the file.
 pub(crate) const FIELDS_MAX_BYTES: usize = 20 << 10;
 const LINE_END: &[u8] = b"\r\n";
 
-/// The fields of a form, by their names in lower case. The values of a field that is there more than once are joined by
-/// commas, so that nobody who asks sees another one than the next.
+/// The fields of a form, by lower-case name. The values of a repeated field are joined with commas, so that the policy
+/// check and the operation cannot see different values.
 pub(crate) type Fields = BTreeMap<String, String>;
 
-/// A form of which the fields have arrived.
+/// A form whose fields have been read, and whose file has not.
 pub(crate) struct Form {
-    /// The fields in front of the file. What follows it does not count.
+    /// The fields before the file. Anything after the file is ignored.
     pub(crate) fields: Fields,
-    /// The name of the file, without the folders that some browsers send. It is empty if the user selected no
-    /// file, and `None` if the part has no `filename` parameter.
+    /// The name of the file, without the directories that some browsers send. It is empty if the user selected no file,
+    /// and `None` if the part has no `filename` parameter.
     pub(crate) file_name: Option<String>,
-    /// What the file holds.
+    /// The content of the file.
     pub(crate) file: ByteSource,
-    /// How much of the body lies around the file, if nothing follows it.
-    pub(crate) around_bytes: usize,
+    /// The size of the body without the file's content, assuming that the file is the last part.
+    pub(crate) overhead_bytes: usize,
 }
 
-/// The text between the parts of the form, by the head of its request.
-pub(crate) fn boundary(headers: &HeaderMap) -> Result<String, Fault> {
+/// Extracts the multipart boundary from the `Content-Type` header.
+pub(crate) fn boundary(headers: &HeaderMap) -> Result<String, S3Error> {
     let no_form = || {
         let condition = "Bucket POST must be of the enclosure-type multipart/form-data";
-        Fault::new(Code::PreconditionFailed).field("Condition", condition)
+        S3Error::new(Code::PreconditionFailed).field("Condition", condition)
     };
     let kind = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let kind = kind.ok_or_else(no_form)?;
@@ -54,23 +54,24 @@ pub(crate) fn boundary(headers: &HeaderMap) -> Result<String, Fault> {
 
 impl Form {
     /// Reads a form up to its file.
-    pub(crate) async fn read(boundary: &str, source: ByteSource) -> Result<Form, Fault> {
+    pub(crate) async fn read(boundary: &str, source: ByteSource) -> Result<Form, S3Error> {
         let mut parts = Parts {
             source,
-            // A delimiter begins with the end of a line; the first one may stand at the very start.
+            // A delimiter starts with a line break, except at the very start of the body. Prepend one to avoid the
+            // special case.
             buffer: BytesMut::from(LINE_END),
             delimiter: [LINE_END, b"--", boundary.as_bytes()].concat(),
-            taken: 0,
+            consumed: 0,
             ended: false,
         };
         let delimiter = parts.delimiter.clone();
         let mut fields = Fields::new();
-        parts.until(&delimiter).await?;
+        parts.read_until(&delimiter).await?;
         loop {
             if parts.is_last().await? {
                 return Err(Code::IncorrectNumberOfFilesInPostRequest.into());
             }
-            let head = text(parts.until(b"\r\n\r\n").await?)?;
+            let head = text(parts.read_until(b"\r\n\r\n").await?)?;
             let disposition = head.lines().find_map(|line| {
                 let (name, value) = line.split_once(':')?;
                 name.trim().eq_ignore_ascii_case("content-disposition").then_some(value)
@@ -83,22 +84,22 @@ impl Form {
                 return Ok(Form {
                     fields,
                     file_name: file_name(disposition),
-                    around_bytes: parts.taken + delimiter.len() + b"--\r\n".len() - LINE_END.len(),
+                    overhead_bytes: parts.consumed + delimiter.len() + b"--\r\n".len() - LINE_END.len(),
                     file: parts.boxed(),
                 });
             }
-            let value = text(parts.until(&delimiter).await?)?;
+            let value = text(parts.read_until(&delimiter).await?)?;
             let joined = fields.get(&name).map(|before| format!("{before},{value}"));
             fields.insert(name, joined.unwrap_or(value));
         }
     }
 }
 
-fn text(bytes: BytesMut) -> Result<String, Fault> {
+fn text(bytes: BytesMut) -> Result<String, S3Error> {
     String::from_utf8(bytes.into()).map_err(|_| Code::MalformedPOSTRequest.into())
 }
 
-/// The name of the file; some libraries write what is not ASCII in percent coding behind the name of the coding.
+/// Extracts the file name. Some libraries send a non-ASCII name as `filename*=CHARSET''PERCENT-ENCODED`.
 fn file_name(disposition: &str) -> Option<String> {
     let coded = parameter(disposition, "filename*").and_then(|coded| {
         let (_, name) = coded.split_once("''")?;
@@ -108,7 +109,7 @@ fn file_name(disposition: &str) -> Option<String> {
     name.rsplit(['/', '\\']).next().map(str::to_owned)
 }
 
-/// A parameter behind the first word of a header: `form-data; name="key"`.
+/// Extracts a parameter from a header value such as `form-data; name="key"`.
 fn parameter(header: &str, wanted: &str) -> Option<String> {
     let (_, mut rest) = header.split_once(';')?;
     loop {
@@ -131,50 +132,50 @@ fn parameter(header: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// A body that is cut at its delimiters. As a stream it is the rest of one part.
+/// Splits a body at its delimiters. As a `Stream`, it yields the rest of the current part.
 struct Parts {
     source: ByteSource,
-    /// What has arrived and was not taken yet.
+    /// Input that has been received but not consumed.
     buffer: BytesMut,
     delimiter: Vec<u8>,
-    /// How much was taken, with the line end that was put in front.
-    taken: usize,
-    /// Whether the delimiter behind the file was found.
+    /// The number of consumed bytes, including the prepended line break.
+    consumed: usize,
+    /// Whether the delimiter after the file was found.
     ended: bool,
 }
 
 impl Parts {
-    /// Takes everything up to these bytes, and them.
-    async fn until(&mut self, end: &[u8]) -> Result<BytesMut, Fault> {
+    /// Consumes the input up to and including `end`, and returns the bytes before `end`.
+    async fn read_until(&mut self, end: &[u8]) -> Result<BytesMut, S3Error> {
         let mut searched = 0;
         loop {
             let rest = self.buffer.get(searched..).unwrap_or_default();
             if let Some(found) = memmem::find(rest, end) {
-                let piece = self.buffer.split_to(searched + found);
+                let chunk = self.buffer.split_to(searched + found);
                 self.buffer.advance(end.len());
-                self.taken += piece.len() + end.len();
-                return Ok(piece);
+                self.consumed += chunk.len() + end.len();
+                return Ok(chunk);
             }
             searched = self.buffer.len().saturating_sub(end.len() - 1);
-            self.more().await?;
+            self.read_more().await?;
         }
     }
 
-    /// Whether the delimiter that was just taken was the last one.
-    async fn is_last(&mut self) -> Result<bool, Fault> {
+    /// Whether the delimiter that was just consumed closes the form.
+    async fn is_last(&mut self) -> Result<bool, S3Error> {
         while self.buffer.len() < 2 {
-            self.more().await?;
+            self.read_more().await?;
         }
         Ok(self.buffer.starts_with(b"--"))
     }
 
-    /// Waits for more of what stands in front of the file.
-    async fn more(&mut self) -> Result<(), Fault> {
-        if self.taken + self.buffer.len() > FIELDS_MAX_BYTES {
+    /// Reads more input before the file, within [`FIELDS_MAX_BYTES`].
+    async fn read_more(&mut self) -> Result<(), S3Error> {
+        if self.consumed + self.buffer.len() > FIELDS_MAX_BYTES {
             return Err(Code::MaxPostPreDataLengthExceededError.into());
         }
-        let piece = self.source.next().await.ok_or(Code::MalformedPOSTRequest)??;
-        self.buffer.extend_from_slice(&piece);
+        let chunk = self.source.next().await.ok_or(Code::MalformedPOSTRequest)??;
+        self.buffer.extend_from_slice(&chunk);
         Ok(())
     }
 }
@@ -189,14 +190,14 @@ impl Stream for Parts {
             }
             let found = memmem::find(&self.buffer, &self.delimiter);
             self.ended = found.is_some();
-            // What may be the beginning of the delimiter stays until more is known.
+            // Bytes that could be the start of the delimiter stay buffered until more input arrives.
             let certain = found.unwrap_or((self.buffer.len() + 1).saturating_sub(self.delimiter.len()));
             if certain > 0 {
                 return Poll::Ready(Some(Ok(self.buffer.split_to(certain).freeze())));
             }
             if !self.ended {
                 match ready!(self.source.as_mut().poll_next(cx)) {
-                    Some(Ok(piece)) => self.buffer.extend_from_slice(&piece),
+                    Some(Ok(chunk)) => self.buffer.extend_from_slice(&chunk),
                     Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                     None => return Poll::Ready(Some(Err(BodyError::Incomplete))),
                 }
@@ -212,19 +213,19 @@ mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     async fn read(body: &[u8], step: usize) -> Result<(Fields, Option<String>, Vec<u8>), Code> {
-        let pieces: Vec<_> = body
+        let chunks: Vec<_> = body
             .chunks(step)
-            .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+            .map(|chunk| Ok(Bytes::copy_from_slice(chunk)))
             .collect();
-        let form = Form::read("x-y", Box::pin(iter(pieces)))
+        let form = Form::read("x-y", Box::pin(iter(chunks)))
             .await
-            .map_err(|fault| fault.code)?;
-        let (around, mut file, mut content) = (form.around_bytes, form.file, Vec::new());
-        while let Some(piece) = file.next().await {
-            content.extend_from_slice(&piece.map_err(|_| Code::IncompleteBody)?);
+            .map_err(|error| error.code)?;
+        let (overhead, mut file, mut content) = (form.overhead_bytes, form.file, Vec::new());
+        while let Some(chunk) = file.next().await {
+            content.extend_from_slice(&chunk.map_err(|_| Code::IncompleteBody)?);
         }
         if body.ends_with(b"--\r\n") {
-            assert_eq!(around + content.len(), body.len());
+            assert_eq!(overhead + content.len(), body.len());
         }
         Ok((form.fields, form.file_name, content))
     }
@@ -237,9 +238,9 @@ mod tests {
     }
 
     proptest! {
-        /// It does not matter how a network cuts a form.
+        /// The result must not depend on how the network splits the body.
         #[test]
-        fn any_file_arrives(file in any::<Vec<u8>>(), step in 1..99_usize) {
+        fn file_is_parsed_intact_however_the_body_is_split(file in any::<Vec<u8>>(), step in 1..99_usize) {
             let file = [b"\r\n--x-\r\n--", file.as_slice(), b"\r"].concat();
             let (fields, name, content) = futures_util::FutureExt::now_or_never(read(&body(&file), step)).unwrap().unwrap();
             prop_assert_eq!(fields, Fields::from([("key".to_owned(), "a\r\n\r\nb".to_owned())]));
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_form_is_refused() {
+    async fn truncated_malformed_and_oversized_forms_are_rejected() {
         let whole = body(b"hello");
         for end in 0..whole.len() - "--\r\n".len() {
             assert!(read(&whole[..end], 7).await.is_err(), "{end}");

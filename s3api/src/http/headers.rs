@@ -1,11 +1,11 @@
-//! Request headers: conditions and checksums, as the store wants them.
+//! Parses the conditional and checksum headers of a request into the types of the store.
 
 use std::borrow::Cow;
 
 use hyper::header::HeaderMap;
 
 use super::clock;
-use super::fault::{Code, Fault};
+use super::error::{Code, S3Error};
 use crate::checksum::{Algorithm, Checksum, ChecksumKind};
 use crate::object::Etag;
 use crate::object::condition::{EtagSet, ReadCondition, WriteCondition};
@@ -13,8 +13,8 @@ use crate::object::condition::{EtagSet, ReadCondition, WriteCondition};
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
 /// The value of a header as text; `None` if it is absent or empty.
-pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Fault> {
-    // A PUT asks for forty headers and has ten. To go through them is faster than to parse and hash each name.
+pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, S3Error> {
+    // A PUT looks up about forty headers and has about ten. A linear scan is faster than parsing and hashing each name.
     let Some((_, value)) = headers
         .iter()
         .find(|(found, _)| found.as_str().eq_ignore_ascii_case(name))
@@ -22,26 +22,26 @@ pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h 
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())
-        .map_err(|_| Fault::with(Code::InvalidArgument, format!("The header {name} is not UTF-8")))?;
+        .map_err(|_| S3Error::with(Code::InvalidArgument, format!("The header {name} is not UTF-8")))?;
     Ok(Some(text).filter(|text| !text.is_empty()))
 }
 
-/// When a write may happen.
-pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, Fault> {
+/// Parses the preconditions of a write.
+pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
     Ok(WriteCondition {
         if_match: etags(headers, "if-match")?,
         if_none_match: etags(headers, "if-none-match")?,
     })
 }
 
-/// When a read is answered; `prefix` is `x-amz-copy-source-` for the source of a copy.
-pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, Fault> {
+/// Parses the preconditions of a read. `prefix` is `x-amz-copy-source-` for the source of a copy, and otherwise empty.
+pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, S3Error> {
     let named = |name| match prefix {
         "" => Cow::Borrowed(name),
         prefix => Cow::Owned([prefix, name].concat()),
     };
     let date = |name| {
-        // A date that cannot be read does not count, says RFC 9110.
+        // RFC 9110 requires an invalid date to be ignored.
         text(headers, &named(name)).map(|text| text.and_then(clock::parse_http))
     };
     Ok(ReadCondition {
@@ -52,8 +52,9 @@ pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCo
     })
 }
 
-/// `*`, or entity tags with or without quotes. A weak tag is compared by its text: objects are always whole.
-pub(crate) fn etags(headers: &HeaderMap, name: &str) -> Result<Option<EtagSet>, Fault> {
+/// Parses `*` or a list of ETags, with or without quotes. A weak ETag is treated as strong, because an object has only
+/// one representation.
+pub(crate) fn etags(headers: &HeaderMap, name: &str) -> Result<Option<EtagSet>, S3Error> {
     let Some(text) = text(headers, name)? else {
         return Ok(None);
     };
@@ -67,8 +68,8 @@ pub(crate) fn etags(headers: &HeaderMap, name: &str) -> Result<Option<EtagSet>, 
     Ok(Some(EtagSet::Of(tags.map(Etag::parse).collect())))
 }
 
-/// `Content-MD5`.
-pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, Fault> {
+/// Parses `Content-MD5`.
+pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Error> {
     let Some(value) = headers.get("content-md5") else {
         return Ok(None);
     };
@@ -76,12 +77,13 @@ pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, Fault
     bytes
         .and_then(|bytes| bytes.try_into().ok())
         .map(Some)
-        .ok_or_else(|| Fault::with(Code::InvalidDigest, "The Content-MD5 you specified was invalid."))
+        .ok_or_else(|| S3Error::with(Code::InvalidDigest, "The Content-MD5 you specified was invalid."))
 }
 
-/// The checksum of the body that stands in a header.
-pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, Fault> {
-    // S3 ignores other headers that it does not know, but not these: the client believes that the body was verified.
+/// Parses the checksum of the body from an `x-amz-checksum-*` header.
+pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, S3Error> {
+    // Unlike other unknown headers, an unknown checksum is rejected: the client would assume that the body was
+    // verified.
     let names = headers
         .keys()
         .filter_map(|name| name.as_str().strip_prefix(CHECKSUM_PREFIX));
@@ -93,7 +95,7 @@ pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, Fault> {
     };
     if names.into_iter().any(|name| !known(name)) {
         let text = "The algorithm type you specified in x-amz-checksum- header is invalid.";
-        return Err(Fault::with(Code::InvalidRequest, text));
+        return Err(S3Error::with(Code::InvalidRequest, text));
     }
     let mut found = None;
     for algorithm in Algorithm::ALL {
@@ -102,10 +104,10 @@ pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, Fault> {
         };
         if found.is_some() {
             let text = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
-            return Err(Fault::with(Code::InvalidRequest, text));
+            return Err(S3Error::with(Code::InvalidRequest, text));
         }
         let wrong = || {
-            Fault::with(
+            S3Error::with(
                 Code::InvalidRequest,
                 format!("Value for {} header is invalid.", algorithm.header()),
             )
@@ -115,8 +117,8 @@ pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, Fault> {
     Ok(found)
 }
 
-/// An algorithm that is named in a header.
-pub(crate) fn algorithm(headers: &HeaderMap, name: &str) -> Result<Option<Algorithm>, Fault> {
+/// Parses the checksum algorithm in the header `name`.
+pub(crate) fn algorithm(headers: &HeaderMap, name: &str) -> Result<Option<Algorithm>, S3Error> {
     let Some(value) = text(headers, name)? else {
         return Ok(None);
     };
@@ -124,15 +126,15 @@ pub(crate) fn algorithm(headers: &HeaderMap, name: &str) -> Result<Option<Algori
                 [CRC32, CRC32C, CRC64NVME, SHA1, SHA256, SHA512, MD5, XXHASH64, XXHASH3, XXHASH128]";
     Algorithm::parse(value)
         .map(Some)
-        .ok_or_else(|| Fault::with(Code::InvalidRequest, text))
+        .ok_or_else(|| S3Error::with(Code::InvalidRequest, text))
 }
 
-/// `x-amz-checksum-type`.
-pub(crate) fn checksum_kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>, Fault> {
+/// Parses `x-amz-checksum-type`.
+pub(crate) fn checksum_kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>, S3Error> {
     let Some(value) = text(headers, "x-amz-checksum-type")? else {
         return Ok(None);
     };
-    let wrong = || Fault::with(Code::InvalidRequest, "Value for x-amz-checksum-type header is invalid.");
+    let wrong = || S3Error::with(Code::InvalidRequest, "Value for x-amz-checksum-type header is invalid.");
     ChecksumKind::parse(value).map(Some).ok_or_else(wrong)
 }
 
@@ -150,7 +152,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn tags_come_in_many_forms() {
+    fn etag_lists_accept_wildcard_quoted_bare_and_weak_forms() {
         let set = |text| etags(&headers(&[("if-match", text)]), "if-match").unwrap();
         let of = |tags: &[&str]| Some(EtagSet::Of(tags.iter().map(|tag| Etag::parse(tag)).collect()));
         assert_eq!(set("*"), Some(EtagSet::Any));

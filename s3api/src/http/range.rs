@@ -1,21 +1,22 @@
-//! Which bytes of an object a read is about: ranges and part numbers, as pure functions.
+//! Pure functions that resolve a range or a part number to the bytes of an object.
 
 use std::ops::Range;
 
-use super::fault::{Code, Fault};
+use super::error::{Code, S3Error};
 use crate::object::ObjectInfo;
 
 /// The bytes to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// All of them, with `200`.
+    /// The entire object, with status `200`.
     Whole,
-    /// Some of them, with `206`.
+    /// A range of the object, with status `206`.
     Part(Range<u64>),
 }
 
-/// What `Range: bytes=…` asks of an object. As RFC 9110 allows, and S3 does, what is not one well-formed range is ignored.
-pub(crate) fn of_header(text: &str, size: u64) -> Result<Extent, Fault> {
+/// Resolves a `Range` header. As in S3, and as RFC 9110 allows, anything but a single well-formed byte range is
+/// ignored.
+pub(crate) fn of_header(text: &str, size: u64) -> Result<Extent, S3Error> {
     let Some((first, last)) = parse(text) else {
         return Ok(Extent::Whole);
     };
@@ -26,7 +27,7 @@ pub(crate) fn of_header(text: &str, size: u64) -> Result<Extent, Fault> {
         (None, None) => return Ok(Extent::Whole),
     };
     if range.is_empty() {
-        return Err(Fault::new(Code::InvalidRange)
+        return Err(S3Error::new(Code::InvalidRange)
             .field("RangeRequested", text)
             .field("ActualObjectSize", size.to_string())
             .header("content-range", format!("bytes */{size}")));
@@ -34,7 +35,7 @@ pub(crate) fn of_header(text: &str, size: u64) -> Result<Extent, Fault> {
     Ok(Extent::Part(range))
 }
 
-/// `bytes=first-last`, either of which may be missing.
+/// Parses `bytes=first-last`, in which either number may be missing.
 fn parse(text: &str) -> Option<(Option<u64>, Option<u64>)> {
     let number = |text: &str| -> Option<Option<u64>> {
         let digits = text.bytes().all(|byte| byte.is_ascii_digit());
@@ -50,11 +51,11 @@ fn parse(text: &str) -> Option<(Option<u64>, Option<u64>)> {
     Some((number(first.trim())?, number(last.trim())?)).filter(|_| known)
 }
 
-/// The bytes of one part; an object that came in one piece has one part.
-pub(crate) fn of_part(number: u32, object: &ObjectInfo) -> Result<Extent, Fault> {
+/// Resolves a part number. An object that is not from a multipart upload has one part.
+pub(crate) fn of_part(number: u32, object: &ObjectInfo) -> Result<Extent, S3Error> {
     let outside = || {
         let parts = object.parts.len().max(1).to_string();
-        Fault::new(Code::InvalidPartNumber)
+        S3Error::new(Code::InvalidPartNumber)
             .field("PartNumberRequested", number.to_string())
             .field("ActualPartCount", parts)
     };
@@ -65,7 +66,7 @@ pub(crate) fn of_part(number: u32, object: &ObjectInfo) -> Result<Extent, Fault>
             Err(outside())
         };
     }
-    // Numbers count the parts of the object, no matter which numbers their uploader chose.
+    // The number is the part's position in the object, which can differ from its number in the upload.
     let mut start = 0;
     for (place, part) in (1_u32..).zip(&object.parts) {
         if place == number {
@@ -76,9 +77,9 @@ pub(crate) fn of_part(number: u32, object: &ObjectInfo) -> Result<Extent, Fault>
     Err(outside())
 }
 
-/// `x-amz-copy-source-range`, which must be well-formed and lie within the source.
-pub(crate) fn of_source(text: &str, size: u64) -> Result<Range<u64>, Fault> {
-    let wrong = |message: String| Fault::argument("x-amz-copy-source-range", text, message);
+/// Resolves `x-amz-copy-source-range`, which must be well-formed and within the source object.
+pub(crate) fn of_source(text: &str, size: u64) -> Result<Range<u64>, S3Error> {
+    let wrong = |message: String| S3Error::argument("x-amz-copy-source-range", text, message);
     match parse(text) {
         Some((Some(first), Some(last))) if first <= last && last < size => Ok(first..last + 1),
         Some((Some(first), Some(last))) if first <= last => Err(wrong(format!(
@@ -98,8 +99,8 @@ mod tests {
     use crate::object::{Etag, Metadata, ObjectPart, Timestamp};
 
     #[test]
-    fn ranges() {
-        let of = |text, size| of_header(text, size).map_err(|fault| fault.code);
+    fn range_header_is_clamped_rejected_or_ignored() {
+        let of = |text, size| of_header(text, size).map_err(|error| error.code);
         assert_eq!(of("bytes=0-9", 100), Ok(Extent::Part(0..10)));
         assert_eq!(of("bytes=90-", 100), Ok(Extent::Part(90..100)));
         assert_eq!(of("bytes=90-1000", 100), Ok(Extent::Part(90..100)));
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_are_strict() {
+    fn copy_source_range_must_be_complete_and_in_bounds() {
         let of = |text| of_source(text, 10).ok();
         assert_eq!(of("bytes=0-9"), Some(0..10));
         assert_eq!(of("bytes=0-10"), None);
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_counted() {
+    fn part_number_selects_a_part_by_position() {
         let part = |number, size| ObjectPart {
             number,
             size,
@@ -152,13 +153,13 @@ mod tests {
         assert_eq!(of_part(1, &object), Ok(Extent::Part(0..20)));
         assert_eq!(of_part(2, &object), Ok(Extent::Part(20..30)));
         assert_eq!(
-            of_part(3, &object).map_err(|fault| fault.code),
+            of_part(3, &object).map_err(|error| error.code),
             Err(Code::InvalidPartNumber)
         );
         object.parts.clear();
         assert_eq!(of_part(1, &object), Ok(Extent::Part(0..30)));
         assert_eq!(
-            of_part(2, &object).map_err(|fault| fault.code),
+            of_part(2, &object).map_err(|error| error.code),
             Err(Code::InvalidPartNumber)
         );
     }

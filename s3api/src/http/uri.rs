@@ -1,21 +1,21 @@
-//! Request targets: percent coding, queries, and which bucket and key is meant.
+//! Request targets: percent-encoding, query strings, and the addressed bucket and key.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use super::fault::{Code, Fault};
+use super::error::{Code, S3Error};
 use crate::bucket::BucketName;
 use crate::object::{InvalidKey, ObjectKey};
 
-/// Domains in front of which buckets may be named without any setting. Every name below `localhost` is this machine, by
-/// RFC 6761, so clients reach them without a name server.
+/// Domains that support virtual-hosted requests without configuration. Every name below `localhost` is the local
+/// machine (RFC 6761), so clients need no DNS records for them.
 const LOCAL_DOMAINS: [&str; 2] = ["s3.localhost", "localhost"];
 
-/// The query of a request, decoded, in the order it came.
+/// The decoded query parameters of a request, in their original order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, String)>);
 
-/// What a request is about.
+/// The resource that a request addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     /// All buckets.
@@ -27,16 +27,16 @@ pub(crate) enum Target {
 }
 
 impl Query {
-    /// Reads the text behind the question mark. `+` is a space, as in forms.
-    pub(crate) fn parse(text: &str) -> Result<Query, Fault> {
+    /// Parses a query string without its `?`. As in forms, `+` is a space.
+    pub(crate) fn parse(text: &str) -> Result<Query, S3Error> {
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Ok((decode_form(name)?, decode_form(value)?))
         });
-        pairs.collect::<Result<_, Fault>>().map(Query)
+        pairs.collect::<Result<_, S3Error>>().map(Query)
     }
 
-    /// The value of a parameter; empty if it stands alone.
+    /// The value of a parameter, which is empty if it has no `=`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0
             .iter()
@@ -49,7 +49,7 @@ impl Query {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// Whether the parameter is there.
+    /// Whether the parameter is present.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
@@ -59,11 +59,11 @@ impl Query {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// A number in a range; `None` if it is not given.
-    pub(crate) fn number(&self, name: &str, max: u32) -> Result<Option<u32>, Fault> {
+    /// Parses a parameter as an integer from 0 to `max`; `None` if it is absent or empty.
+    pub(crate) fn number(&self, name: &str, max: u32) -> Result<Option<u32>, S3Error> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let wrong = || {
-            Fault::argument(
+            S3Error::argument(
                 name,
                 text,
                 format!("Argument {name} must be an integer between 0 and {max}"),
@@ -78,8 +78,8 @@ impl Query {
 }
 
 impl Target {
-    /// Reads the path, and the host if a bucket is named there.
-    pub(crate) fn parse(path: &str, host: &str, domain: Option<&str>) -> Result<Target, Fault> {
+    /// Parses the target of a path-style or virtual-hosted request.
+    pub(crate) fn parse(path: &str, host: &str, domain: Option<&str>) -> Result<Target, S3Error> {
         let path = path.strip_prefix('/').ok_or(Code::InvalidURI)?;
         let (bucket, key) = match bucket_in_host(host, domain) {
             Some(bucket) => (bucket, path),
@@ -91,18 +91,19 @@ impl Target {
         if bucket.is_empty() && key.is_empty() {
             return Ok(Target::Service);
         }
-        let bucket =
-            BucketName::parse(&bucket).map_err(|_| Fault::new(Code::InvalidBucketName).field("BucketName", bucket))?;
+        let bucket = BucketName::parse(&bucket)
+            .map_err(|_| S3Error::new(Code::InvalidBucketName).field("BucketName", bucket))?;
         match ObjectKey::parse(decode(key)?) {
             Ok(key) => Ok(Target::Object(bucket, key)),
             Err(InvalidKey::Empty) => Ok(Target::Bucket(bucket)),
             Err(InvalidKey::TooLong) => {
-                Err(Fault::new(Code::KeyTooLongError).field("MaxSizeAllowed", crate::object::KEY_MAX_BYTES.to_string()))
+                Err(S3Error::new(Code::KeyTooLongError)
+                    .field("MaxSizeAllowed", crate::object::KEY_MAX_BYTES.to_string()))
             }
         }
     }
 
-    /// The bucket, if the request is about one.
+    /// The addressed bucket, if any.
     pub(crate) fn bucket(&self) -> Option<&BucketName> {
         match self {
             Target::Service => None,
@@ -110,7 +111,7 @@ impl Target {
         }
     }
 
-    /// The key, if the request is about an object.
+    /// The addressed object key, if any.
     pub(crate) fn key(&self) -> Option<&ObjectKey> {
         match self {
             Target::Service | Target::Bucket(_) => None,
@@ -119,7 +120,7 @@ impl Target {
     }
 }
 
-/// The path with the bucket in front, wherever the request names it, in the coding in which it came.
+/// The path-style form of a request's path, with its original percent-encoding.
 pub(crate) fn full_path<'p>(path: &'p str, host: &str, domain: Option<&str>) -> Cow<'p, str> {
     match bucket_in_host(host, domain) {
         Some(bucket) => Cow::Owned(format!("/{bucket}{path}")),
@@ -127,35 +128,35 @@ pub(crate) fn full_path<'p>(path: &'p str, host: &str, domain: Option<&str>) -> 
     }
 }
 
-/// The bucket that stands in front of a domain; the longest domain that fits counts.
+/// The bucket name in a virtual-hosted request. If several domains match, the longest takes precedence.
 pub(crate) fn bucket_in_host(host: &str, domain: Option<&str>) -> Option<String> {
     let host = host_name(host)?.to_ascii_lowercase();
     let domain = domain.map(str::to_ascii_lowercase);
-    let in_front = |domain: &str| match host.strip_suffix(domain)? {
+    let prefix_before = |domain: &str| match host.strip_suffix(domain)? {
         "" => Some(""),
         rest => rest.strip_suffix('.'),
     };
     let domains = domain.as_deref().into_iter().chain(LOCAL_DOMAINS);
-    let bucket = domains.filter_map(in_front).min_by_key(|bucket| bucket.len())?;
+    let bucket = domains.filter_map(prefix_before).min_by_key(|bucket| bucket.len())?;
     (!bucket.is_empty()).then(|| bucket.to_owned())
 }
 
-/// The name in a `Host` header, without its port and the dot that may end it; `None` for an IPv6 address.
+/// The name in a `Host` header, without its port or a trailing dot; `None` for an IPv6 address.
 pub(crate) fn host_name(host: &str) -> Option<&str> {
     let name = host.split(':').next().filter(|_| !host.starts_with('['))?;
     Some(name.strip_suffix('.').unwrap_or(name))
 }
 
-/// Undoes percent coding; the result must be UTF-8.
-pub(crate) fn decode(text: &str) -> Result<String, Fault> {
+/// Decodes percent-encoding. The result must be UTF-8.
+pub(crate) fn decode(text: &str) -> Result<String, S3Error> {
     String::from_utf8(decode_bytes(text)).map_err(|_| Code::InvalidURI.into())
 }
 
-fn decode_form(text: &str) -> Result<String, Fault> {
+fn decode_form(text: &str) -> Result<String, S3Error> {
     decode(&text.replace('+', " "))
 }
 
-/// Undoes percent coding; a percent sign without two digits stands for itself.
+/// Decodes percent-encoding. A percent sign that is not followed by two hexadecimal digits is kept literally.
 pub(crate) fn decode_bytes(text: &str) -> Vec<u8> {
     let bytes = text.as_bytes();
     let mut decoded = Vec::with_capacity(bytes.len());
@@ -176,7 +177,7 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
     crate::object::unhex::<1>(std::str::from_utf8(digits).ok()?).map(|[byte]| byte)
 }
 
-/// Percent coding as signatures want it: everything but letters, digits and `-._~`, and `/` unless it is `kept`.
+/// Percent-encodes as signatures require: every byte except letters, digits, `-._~` and the bytes in `kept`.
 pub(crate) fn encode(bytes: &[u8], kept: &[u8]) -> String {
     let mut encoded = String::with_capacity(bytes.len());
     for &byte in bytes {
@@ -196,11 +197,11 @@ mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     fn target(path: &str) -> Result<Target, Code> {
-        Target::parse(path, "localhost:3900", Some("s3.example.com")).map_err(|fault| fault.code)
+        Target::parse(path, "localhost:3900", Some("s3.example.com")).map_err(|error| error.code)
     }
 
     #[test]
-    fn paths_keep_their_keys() {
+    fn keys_in_paths_are_decoded_but_not_normalized() {
         let bucket = BucketName::parse("bucket").unwrap();
         let object = |key: &str| Ok(Target::Object(bucket.clone(), ObjectKey::parse(key).unwrap()));
         assert_eq!(target("/"), Ok(Target::Service));
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_name_buckets_in_front_of_domains() {
+    fn virtual_host_prefix_selects_the_bucket() {
         let domain = Some("S3.example.com");
         let buckets = [
             ("bucket.s3.example.com:80", Some("bucket")),
@@ -245,9 +246,9 @@ mod tests {
             let path = bucket.map_or("/a%2fb".to_owned(), |bucket| format!("/{bucket}/a%2fb"));
             assert_eq!(full_path("/a%2fb", host, domain), path, "{host}");
         }
-        // An endpoint with a name of its own below `localhost` needs to be configured.
+        // An endpoint with a custom name below `localhost` must be configured as the domain.
         assert_eq!(bucket_in_host("store.localhost", Some("store.localhost")), None);
-        let target = |path: &str, host: &str| Target::parse(path, host, domain).map_err(|fault| fault.code);
+        let target = |path: &str, host: &str| Target::parse(path, host, domain).map_err(|error| error.code);
         let bucket = BucketName::parse("my.bucket").unwrap();
         let key = ObjectKey::parse("a/b").unwrap();
         assert_eq!(target("/", "my.bucket.localhost"), Ok(Target::Bucket(bucket.clone())));
@@ -269,7 +270,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_and_parameters_are_read_as_they_were_coded(
+        fn encoded_keys_and_parameters_round_trip(
             key in "(?s).{1,40}",
             parameters in any::<Vec<(String, String)>>(),
         ) {
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn coding_goes_both_ways() {
+    fn percent_encoding_round_trips() {
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(decode_bytes(&encode(&all, b"/")), all);
         assert_eq!(encode("a b/\u{e9}~".as_bytes(), b""), "a%20b%2F%C3%A9~");

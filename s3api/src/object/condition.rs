@@ -1,43 +1,46 @@
-//! Conditions: `If-Match` and its relatives, as pure functions.
+//! Preconditions (`If-Match` and related headers), as pure functions.
 //!
-//! A store evaluates a [`WriteCondition`] in the same atomic step that writes. A [`ReadCondition`] is judged by the front
-//! door on the object that it is about to send.
+//! A store evaluates a [`WriteCondition`] in the same atomic step as the write. The S3 server evaluates a
+//! [`ReadCondition`] on the object that it is about to send.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Etag, ObjectInfo, Timestamp};
 use crate::error::StoreError;
 
-/// The right-hand side of `If-Match` and `If-None-Match`.
+/// The value of `If-Match` or `If-None-Match`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EtagSet {
-    /// `*`: any object at all.
+    /// `*`, which matches any object.
     Any,
-    /// One of these.
+    /// A list of ETags.
     Of(Vec<Etag>),
 }
 
-/// What must be true of the current object for a write to take effect.
+/// The preconditions of a write on the current object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WriteCondition {
-    /// The current object is one of these.
+    /// The current object must exist and have one of these ETags.
     pub if_match: Option<EtagSet>,
-    /// The current object is none of these.
+    /// The current object, if any, must have none of these ETags.
     pub if_none_match: Option<EtagSet>,
 }
 
 /// Why a write condition does not hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unmet {
-    /// `If-Match` was asked of a key that has no object.
+pub enum ConditionError {
+    /// `If-Match` was given, but the key has no object.
     #[error("there is no object to match")]
     Missing,
-    /// The current object is not the wanted one, or is the unwanted one.
+    /// The current object does not match `If-Match`, or matches `If-None-Match`.
     #[error("the current object does not meet the condition")]
     Mismatch,
 }
 
-/// What must be true of an object for a read to be answered with it.
+#[doc(hidden)]
+pub use ConditionError as Unmet;
+
+/// The preconditions of a read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadCondition {
     /// `If-Match`.
@@ -50,14 +53,14 @@ pub struct ReadCondition {
     pub if_unmodified_since: Option<Timestamp>,
 }
 
-/// What to do with a conditional read.
+/// The outcome of evaluating a [`ReadCondition`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadVerdict {
     /// Send the object.
     Send,
-    /// Answer 304: the client has it.
+    /// Respond with 304: the client's copy is current.
     NotModified,
-    /// Answer 412.
+    /// Respond with 412.
     Failed,
 }
 
@@ -83,38 +86,39 @@ impl WriteCondition {
         }
     }
 
-    /// Whether a write with this condition is a blind one.
+    /// Whether the write is unconditional.
     pub fn is_none(&self) -> bool {
         self.if_match.is_none() && self.if_none_match.is_none()
     }
 
-    /// Judges the condition on the current object of the key. It is the same for writing and for deleting: what is gone
-    /// matches nothing, so a client that deletes a version by its name hears whether it was the one who did.
-    pub fn holds(&self, current: Option<&Etag>) -> Result<(), Unmet> {
+    /// Evaluates the condition on the ETag of the key's current object. Deletes follow the same rule as writes: a
+    /// missing object fails `If-Match`, so a client that deletes by ETag learns whether its own request removed the
+    /// object.
+    pub fn holds(&self, current: Option<&Etag>) -> Result<(), ConditionError> {
         match (&self.if_match, current) {
-            (Some(_), None) => return Err(Unmet::Missing),
-            (Some(wanted), Some(etag)) if !wanted.contains(etag) => return Err(Unmet::Mismatch),
+            (Some(_), None) => return Err(ConditionError::Missing),
+            (Some(wanted), Some(etag)) if !wanted.contains(etag) => return Err(ConditionError::Mismatch),
             (Some(_) | None, _) => {}
         }
         match (&self.if_none_match, current) {
-            (Some(unwanted), Some(etag)) if unwanted.contains(etag) => Err(Unmet::Mismatch),
+            (Some(unwanted), Some(etag)) if unwanted.contains(etag) => Err(ConditionError::Mismatch),
             (Some(_) | None, _) => Ok(()),
         }
     }
 }
 
 impl ReadCondition {
-    /// Judges the condition in the order of RFC 9110, section 13.2.2, and takes every date for one of the past.
+    /// Like [`judge_at`](Self::judge_at), but treats every date as being in the past.
     pub fn judge(&self, object: &ObjectInfo) -> ReadVerdict {
         self.judge_at(Timestamp::from_ms(u64::MAX), object)
     }
 
-    /// Judges the condition at the time `now` in the order of RFC 9110, section 13.2.2.
+    /// Evaluates the condition at the time `now`, in the order of RFC 9110, section 13.2.2.
     ///
-    /// Like S3 it takes no notice of an `If-Modified-Since` that lies in the future, unless it is the very time of the
-    /// object: that was told by a clock which is ahead of ours.
+    /// Like S3, it ignores an `If-Modified-Since` in the future. The exception is the object's own modification time,
+    /// which can come from a node whose clock is ahead.
     pub fn judge_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
-        // HTTP dates are whole seconds: what happened within that second counts as not later.
+        // HTTP dates have a resolution of one second, so a modification within the same second does not count as later.
         let modified = object.modified.seconds();
         let stale = match (&self.if_match, self.if_unmodified_since) {
             (Some(wanted), _) => !wanted.contains(&object.etag),
@@ -136,7 +140,7 @@ impl ReadCondition {
         }
     }
 
-    /// Whether nothing is asked.
+    /// Whether the read is unconditional.
     pub fn is_none(&self) -> bool {
         *self == ReadCondition::default()
     }
@@ -152,11 +156,11 @@ impl EtagSet {
     }
 }
 
-impl From<Unmet> for StoreError {
-    fn from(unmet: Unmet) -> StoreError {
-        match unmet {
-            Unmet::Missing => StoreError::NoSuchKey,
-            Unmet::Mismatch => StoreError::PreconditionFailed,
+impl From<ConditionError> for StoreError {
+    fn from(error: ConditionError) -> StoreError {
+        match error {
+            ConditionError::Missing => StoreError::NoSuchKey,
+            ConditionError::Mismatch => StoreError::PreconditionFailed,
         }
     }
 }
@@ -171,27 +175,30 @@ mod tests {
     }
 
     #[test]
-    fn writes() {
+    fn write_conditions_are_evaluated_on_the_current_etag() {
         let a = etag("a");
         assert_eq!(WriteCondition::none().holds(None), Ok(()));
         assert_eq!(WriteCondition::create().holds(None), Ok(()));
-        assert_eq!(WriteCondition::create().holds(Some(&a)), Err(Unmet::Mismatch));
+        assert_eq!(WriteCondition::create().holds(Some(&a)), Err(ConditionError::Mismatch));
         assert_eq!(WriteCondition::replace(a.clone()).holds(Some(&a)), Ok(()));
         assert_eq!(
             WriteCondition::replace(a.clone()).holds(Some(&etag("b"))),
-            Err(Unmet::Mismatch)
+            Err(ConditionError::Mismatch)
         );
-        assert_eq!(WriteCondition::replace(a.clone()).holds(None), Err(Unmet::Missing));
+        assert_eq!(
+            WriteCondition::replace(a.clone()).holds(None),
+            Err(ConditionError::Missing)
+        );
         let anything = WriteCondition {
             if_match: Some(EtagSet::Any),
             if_none_match: None,
         };
-        assert_eq!(anything.holds(None), Err(Unmet::Missing));
+        assert_eq!(anything.holds(None), Err(ConditionError::Missing));
         assert_eq!(anything.holds(Some(&a)), Ok(()));
     }
 
     #[test]
-    fn reads_in_the_order_of_the_standard() {
+    fn read_conditions_follow_the_precedence_of_rfc_9110() {
         let object = ObjectInfo {
             size: 0,
             etag: etag("a"),
@@ -226,7 +233,7 @@ mod tests {
                 },
                 ReadVerdict::Send,
             ),
-            // A matching tag outweighs an old date.
+            // `If-Match` takes precedence over `If-Unmodified-Since`.
             (
                 ReadCondition {
                     if_match: set("a"),
@@ -263,7 +270,7 @@ mod tests {
                 },
                 ReadVerdict::Send,
             ),
-            // A differing tag outweighs a recent date.
+            // `If-None-Match` takes precedence over `If-Modified-Since`.
             (
                 ReadCondition {
                     if_none_match: set("b"),
@@ -286,15 +293,15 @@ mod tests {
             let now = Timestamp::from_ms(20_000);
             assert_eq!(condition.judge_at(now, &object), verdict, "{condition:?}");
         }
-        // Of the future only the time of the object itself is believed.
+        // A date in the future is ignored, unless it is the object's modification time.
         let since = |seconds| ReadCondition {
             if_modified_since: at(seconds),
             ..ReadCondition::default()
         };
-        let judge = |now: u64, seconds| since(seconds).judge_at(Timestamp::from_ms(now * 1000), &object);
-        assert_eq!(judge(20, 20), ReadVerdict::NotModified);
-        assert_eq!(judge(20, 21), ReadVerdict::Send);
-        assert_eq!(judge(5, 10), ReadVerdict::NotModified);
-        assert_eq!(judge(5, 11), ReadVerdict::Send);
+        let evaluate_at = |now: u64, seconds| since(seconds).judge_at(Timestamp::from_ms(now * 1000), &object);
+        assert_eq!(evaluate_at(20, 20), ReadVerdict::NotModified);
+        assert_eq!(evaluate_at(20, 21), ReadVerdict::Send);
+        assert_eq!(evaluate_at(5, 10), ReadVerdict::NotModified);
+        assert_eq!(evaluate_at(5, 11), ReadVerdict::Send);
     }
 }

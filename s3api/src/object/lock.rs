@@ -1,6 +1,6 @@
 //! Object Lock: the retention and the legal hold of one version.
 //!
-//! A write carries the lock that the request asks for in its metadata. The store applies the bucket's default retention if
+//! A write carries the requested lock in its metadata. The store applies the bucket's default retention if
 //! the write has no retention, and returns the lock in the metadata of reads. A copy never inherits the lock of its source.
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Objects: their keys, entity tags and metadata.
+//! Objects: their keys, ETags, metadata and size limits.
 
 pub mod condition;
 pub mod lock;
@@ -18,13 +18,14 @@ pub const KEY_MAX_BYTES: usize = 1024;
 pub const OBJECT_MAX_BYTES: u64 = 5 << 40;
 /// The largest body of one request: 5 GiB.
 pub const PUT_MAX_BYTES: u64 = 5 << 30;
-/// The smallest part that is not the last: 5 MiB.
+/// The minimum size of every part but the last: 5 MiB.
 pub const PART_MIN_BYTES: u64 = 5 << 20;
-/// The most user metadata: names and values together.
+/// The maximum total size of the names and values of user metadata.
 pub const USER_METADATA_MAX_BYTES: usize = 2048;
-/// The storage class of what names none.
+/// The default storage class.
 pub const STANDARD: &str = "STANDARD";
-/// The storage classes that S3 takes in an ordinary bucket. Here all are stored alike, and can be read at once.
+/// The storage classes that S3 accepts in a general purpose bucket. Trellis stores them all alike, and none needs a
+/// restore.
 pub const STORAGE_CLASSES: [&str; 8] = [
     STANDARD,
     "REDUCED_REDUNDANCY",
@@ -40,13 +41,13 @@ pub const STORAGE_CLASSES: [&str; 8] = [
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectKey(String);
 
-/// Why a text is not a key.
+/// Why a string is not a valid object key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidKey {
-    /// It has no characters.
+    /// The key is empty.
     #[error("the key is empty")]
     Empty,
-    /// It has more than [`KEY_MAX_BYTES`] bytes.
+    /// The key is longer than [`KEY_MAX_BYTES`].
     #[error("the key is too long")]
     TooLong,
 }
@@ -55,11 +56,11 @@ pub enum InvalidKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(u64);
 
-/// An entity tag without its quotes.
+/// An ETag, without its quotes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Etag(String);
 
-/// What a client says about an object besides its bytes. Texts are kept as they came.
+/// The metadata of an object. Header values are stored as they were received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Metadata {
     /// `Content-Type`.
@@ -80,38 +81,39 @@ pub struct Metadata {
     pub storage_class: Option<String>,
     /// The `x-amz-meta-…` headers; names in lower case, without the prefix.
     pub user: BTreeMap<String, String>,
-    /// What is kept beside the object besides: headers such as `x-amz-tagging`, by their names in lower case.
+    /// All other attributes, such as tags, the ACL and encryption parameters, by lower-case header name
+    /// (`x-amz-tagging`).
     pub beside: BTreeMap<String, String>,
 }
 
-/// How [`Metadata::beside`] is to change: what each header becomes, or nothing where it is to be removed.
+/// A change to [`Metadata::beside`]: the new value of each header, or `None` to remove it.
 pub type BesideChange = BTreeMap<String, Option<String>>;
 
-/// An object without its bytes.
+/// The attributes of an object, without its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectInfo {
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: Etag,
-    /// When it was written.
+    /// When the object was written.
     pub modified: Timestamp,
-    /// What its writer said about it.
+    /// The metadata.
     pub metadata: Metadata,
-    /// Its checksum. An object has one at most; a plain upload that named no algorithm has CRC64NVME.
+    /// The checksum. An object has at most one; a single-part upload that specified no algorithm has CRC64NVME.
     pub checksum: Option<ObjectChecksum>,
-    /// The parts it was uploaded in, in ascending order; empty if it came in one piece.
+    /// The parts of a multipart object, in ascending order; empty for a single-part object.
     pub parts: Vec<ObjectPart>,
 }
 
-/// One part of an object that was uploaded in parts.
+/// One part of a multipart object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectPart {
-    /// The number its uploader gave it.
+    /// The part number in the upload.
     pub number: u16,
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Its checksum in the algorithm of the upload.
+    /// The checksum, in the algorithm of the upload.
     pub checksum: Option<Checksum>,
 }
 
@@ -133,7 +135,7 @@ impl ObjectKey {
 }
 
 impl Metadata {
-    /// Changes what is kept beside the object.
+    /// Applies a change to [`beside`](Self::beside).
     pub fn change(&mut self, change: &BesideChange) {
         for (name, value) in change {
             match value {
@@ -162,35 +164,35 @@ impl Timestamp {
 }
 
 impl Etag {
-    /// The tag of an object that came in one piece.
+    /// The ETag of a single-part object.
     pub fn of_md5(md5: [u8; 16]) -> Etag {
         Etag(hex(&md5))
     }
 
-    /// The tag of an object that came in `parts` parts; `md5` is the MD5 of the MD5s of the parts.
+    /// The ETag of a multipart object. `md5` is the MD5 of the concatenated MD5s of its parts.
     pub fn of_parts(md5: [u8; 16], parts: usize) -> Etag {
         Etag(format!("{}-{parts}", hex(&md5)))
     }
 
-    /// A tag as a client or a stored row names it, with or without quotes.
+    /// Parses an ETag from a request or a stored row, with or without quotes.
     pub fn parse(text: &str) -> Etag {
         let text = text.trim();
         let bare = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         Etag(bare.unwrap_or(text).to_owned())
     }
 
-    /// The tag without quotes.
+    /// The ETag without quotes.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The MD5 of the body, if the tag is one.
+    /// The digest of a single-part ETag; `None` for any other ETag.
     pub fn md5(&self) -> Option<[u8; 16]> {
         unhex(&self.0)
     }
 }
 
-/// Keys are ordered like their texts, so that a map of keys can be searched by text.
+/// Keys are ordered like their strings, so a map of keys can be searched by `&str`.
 impl Borrow<str> for ObjectKey {
     fn borrow(&self) -> &str {
         &self.0
@@ -203,14 +205,14 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The tag in quotes, as it stands in headers and XML.
+/// Formats the ETag in quotes, as in headers and XML.
 impl fmt::Display for Etag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.0)
     }
 }
 
-/// Lower-case hexadecimal text.
+/// Encodes bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits
@@ -218,7 +220,7 @@ pub fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The bytes of a hexadecimal text of exactly the right length.
+/// Decodes hexadecimal text; `None` unless it encodes exactly `N` bytes.
 pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let mut bytes = [0; N];
@@ -232,7 +234,7 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
 }
 
 impl Digests {
-    /// The entity tag of an object with these bytes.
+    /// The ETag of a single-part object with this body.
     pub fn etag(&self) -> Etag {
         Etag::of_md5(self.md5)
     }
@@ -245,7 +247,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_come_back_from_their_digits(bytes in any::<[u8; 16]>(), cut in 0..32_usize) {
+        fn hex_round_trips_and_rejects_truncated_text(bytes in any::<[u8; 16]>(), cut in 0..32_usize) {
             let text = hex(&bytes);
             prop_assert_eq!(unhex(&text), Some(bytes));
             prop_assert_eq!(unhex::<16>(&text[..cut]), None);
@@ -254,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tag_is_read_as_it_was_written(md5 in any::<[u8; 16]>(), parts in 1..10_000_usize) {
+        fn etag_round_trips_with_and_without_quotes(md5 in any::<[u8; 16]>(), parts in 1..10_000_usize) {
             for (tag, of_bytes) in [(Etag::of_md5(md5), Some(md5)), (Etag::of_parts(md5, parts), None)] {
                 prop_assert_eq!(&Etag::parse(&tag.to_string()), &tag);
                 prop_assert_eq!(&Etag::parse(tag.as_str()), &tag);
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_compared_without_their_quotes() {
+    fn etags_are_compared_without_their_quotes() {
         let tag = Etag::of_md5([0xab; 16]);
         assert_eq!(tag, Etag::parse(&tag.to_string()));
         assert_eq!(tag, Etag::parse(tag.as_str()));

@@ -1,7 +1,7 @@
 //! Marks the requests that a site without a quorum may serve.
 //!
 //! Such a request needs its bucket, the bucket's settings and possibly an access key before it reads the object. The scope
-//! travels with the request's task, and tells the store that it may use local copies for those lookups, if the bucket's
+//! travels with the request's task, and allows the store to use local copies for those lookups, if the bucket's
 //! [`Consistency`](crate::settings::consistency::Consistency) allows it. No other request is ever authorised by stale data.
 
 use std::cell::{Cell, RefCell};

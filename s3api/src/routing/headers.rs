@@ -1,4 +1,4 @@
-//! Headers that both the table and the operations name.
+//! The header names that both the routing table and the handlers use.
 
 use crate::access::acl::ACL;
 use crate::encryption::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID};
@@ -12,16 +12,16 @@ pub(crate) const WRITE: &str = "x-amz-grant-write";
 pub(crate) const WRITE_ACP: &str = "x-amz-grant-write-acp";
 pub(crate) const GRANTS: &[&str] = &[ACL, FULL_CONTROL, READ, READ_ACP, WRITE_ACP];
 
-/// The header that only lists which are set by themselves have, and those of new buckets.
+/// The grant header that only PutBucketAcl, PutObjectAcl and CreateBucket accept.
 pub(crate) const WRITE_GRANT: &[&str] = &[WRITE];
 
 pub(crate) const OBJECT_IF_MATCH: &str = "x-amz-object-if-match";
-/// The headers of what changes an annotation.
+/// The preconditions for changing an annotation.
 pub(crate) const ANNOTATION_CONDITIONS: &[&str] = &[OBJECT_IF_MATCH];
 
 pub(crate) const IF_SIZE: &str = "x-amz-if-match-size";
 pub(crate) const IF_MODIFIED: &str = "x-amz-if-match-last-modified-time";
-/// The headers that ask for more than an entity tag.
+/// The preconditions of a delete, other than the ETag.
 pub(crate) const DELETE_CONDITIONS: &[&str] = &[IF_SIZE, IF_MODIFIED];
 
 /// The lock of a new version.
@@ -32,13 +32,13 @@ pub(crate) const LOCK_ENABLED: &str = "x-amz-bucket-object-lock-enabled";
 pub(crate) const TAGS: &[&str] = &[HEADER];
 
 pub(crate) const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-key";
-/// The headers of what makes an object.
+/// The headers that select the encryption of a new object.
 pub(crate) const ENCRYPTION: &[&str] = &[ALGORITHM, KEY_ID, BUCKET_KEY, CONTEXT];
 
-/// The headers of a key that the customer keeps.
+/// The SSE-C headers.
 pub(crate) const CUSTOMER_ENCRYPTION: &[&str] = &[CUSTOMER_ALGORITHM, CUSTOMER_KEY, CUSTOMER_KEY_MD5];
 
-/// The same for the source of a copy.
+/// The SSE-C headers for the source of a copy.
 pub(crate) const SOURCE_ENCRYPTION: &[&str] = &[
     "x-amz-copy-source-server-side-encryption-customer-algorithm",
     "x-amz-copy-source-server-side-encryption-customer-key",

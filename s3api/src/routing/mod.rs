@@ -1,8 +1,8 @@
-//! Which operation of S3 a request asks for, and which of its headers and parameters have a meaning here.
+//! Maps a request to its S3 operation, and rejects the headers and parameters that the operation does not support.
 
 pub(crate) mod headers;
-pub(crate) mod known;
 pub(crate) mod operation;
 pub(crate) mod search;
+pub(crate) mod service_model;
 pub(crate) mod surface;
 pub(crate) mod table;

@@ -1,18 +1,18 @@
-//! The operations of S3: how each is recognised, and which of its headers and parameters have a meaning here.
+//! How an S3 operation is selected, and which of its headers and parameters are supported.
 //!
-//! [`TABLE`] is the surface, row by row. A request is matched with the first row whose method, target and selectors fit. What S3
-//! does not know ([`known`]) means nothing to it and is passed over. What it knows and the row does not name is refused,
-//! unless it asks for what is so already. A presigned URL carries headers in its query; they count as headers.
+//! A request matches the first row of [`TABLE`] with its method, scope and selectors. Headers and parameters that S3
+//! does not define (see [`service_model`]) are ignored. Those that S3 defines but the row does not list are rejected, unless
+//! their value has no effect. Headers in the query of a presigned URL are treated as headers.
 
 use hyper::Method;
 use hyper::header::HeaderMap;
 
 use super::table::TABLE;
-use super::{known, search};
-use crate::http::fault::{Code, Fault};
+use super::{search, service_model};
+use crate::http::error::{Code, S3Error};
 use crate::http::uri::{Query, Target};
 
-/// What kind of thing an operation works on.
+/// The kind of resource that an operation addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// All buckets.
@@ -23,20 +23,20 @@ pub enum Scope {
     Object,
 }
 
-/// How far an operation is there.
+/// The level of support for an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// It works.
+    /// The operation is implemented.
     Full(Handler),
-    /// It truthfully answers "there is none", because there cannot be one here.
+    /// The feature is unsupported, and the response reports it as disabled or absent.
     Fixed,
-    /// A change that succeeds where it asks for what is so already, and answers `501 NotImplemented` otherwise.
+    /// A write that succeeds if it would change nothing, and otherwise returns `501 NotImplemented`.
     AsIs,
-    /// It answers `501 NotImplemented`.
+    /// The operation returns `501 NotImplemented`.
     Refused,
 }
 
-/// The operations that work.
+/// The handlers of the implemented operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are those of the S3 API")]
 pub enum Handler {
@@ -84,26 +84,27 @@ pub enum Handler {
     PutObjectLock,
 }
 
-/// One row of the surface.
+/// An S3 operation: one row of the routing table.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {
     /// Its name in the S3 API.
     pub name: &'static str,
     /// The HTTP method.
     pub method: &'static str,
-    /// What it works on.
+    /// The kind of resource that it addresses.
     pub scope: Scope,
-    /// Parameters (`name` or `name=value`) and headers (`@name`) that tell it from its neighbours.
+    /// The parameters (`name` or `name=value`) and headers (`@name`) that distinguish it from other operations with the
+    /// same method and scope.
     pub selectors: &'static [&'static str],
-    /// How far it is there.
+    /// The level of support.
     pub support: Support,
-    /// Further parameters that it understands.
+    /// The supported parameters, in addition to the selectors.
     pub parameters: &'static [&'static str],
-    /// Groups of `x-amz-` headers that it understands.
+    /// The groups of supported `x-amz-` headers.
     pub headers: &'static [&'static [&'static str]],
 }
 
-/// Headers that every operation honours, or that make no difference here. The first of them are in every request.
+/// The headers that every operation honours, or that have no effect here. The most frequent come first.
 const COMMON: [&str; 6] = [
     "x-amz-date",
     "x-amz-content-sha256",
@@ -113,26 +114,26 @@ const COMMON: [&str; 6] = [
     "x-amz-sdk-checksum-algorithm",
 ];
 
-/// Headers that ask for something only with other values than these, in any case of letters.
-const AS_IT_IS: [(&str, &[&str]); 2] = [
+/// Unsupported headers, with the values that request the default behaviour. Values are compared case-insensitively.
+const NO_OP_VALUES: [(&str, &[&str]); 2] = [
     ("x-amz-bucket-namespace", &["global"]),
     ("x-amz-object-lock-event-hold", &["OFF"]),
 ];
 
-/// The values with which a header that is refused otherwise asks for nothing.
-pub(super) fn harmless_values(header: &str) -> &'static [&'static str] {
-    let found = AS_IT_IS.iter().find(|(name, _)| *name == header);
+/// The values with which an unsupported header is accepted, because they have no effect.
+pub(super) fn no_op_values(header: &str) -> &'static [&'static str] {
+    let found = NO_OP_VALUES.iter().find(|(name, _)| *name == header);
     found.map_or(&[], |(_, values)| values)
 }
 
 impl Operation {
-    /// The row that a request belongs to.
+    /// Selects the operation of a request.
     pub(crate) fn of(
         method: &Method,
         target: &Target,
         query: &Query,
         headers: &HeaderMap,
-    ) -> Result<&'static Operation, Fault> {
+    ) -> Result<&'static Operation, S3Error> {
         let scope = match target {
             Target::Service => Scope::Service,
             Target::Bucket(_) => Scope::Bucket,
@@ -147,18 +148,19 @@ impl Operation {
             .iter()
             .filter(|row| row.scope == scope && row.method == method.as_str())
             .find(|row| row.selectors.iter().all(|selector| selected(selector)))
-            .ok_or_else(|| Fault::new(Code::MethodNotAllowed).field("Method", method.as_str()))
+            .ok_or_else(|| S3Error::new(Code::MethodNotAllowed).field("Method", method.as_str()))
     }
 
-    /// Whether this is a browser's form: its signature stands in the body, so nothing can be said yet of who sends it.
+    /// Whether this is a browser form upload. Its signature is in the body, so the caller is unknown until that is
+    /// read.
     pub(crate) fn is_form(&self) -> bool {
         self.name == "PostObject"
     }
 
-    /// Refuses what S3 knows and the operation does not do.
-    pub(crate) fn check(&self, query: &Query, headers: &HeaderMap) -> Result<(), Fault> {
+    /// Rejects the parameters and headers that S3 defines but the operation does not support.
+    pub(crate) fn check(&self, query: &Query, headers: &HeaderMap) -> Result<(), S3Error> {
         if self.support == Support::Refused {
-            return Err(Fault::not_implemented(self.name));
+            return Err(S3Error::not_implemented(self.name));
         }
         self.check_selectors(query)?;
         search::check(self.name, query, headers)?;
@@ -171,30 +173,31 @@ impl Operation {
         Ok(())
     }
 
-    /// Refuses names of other operations. None of them may be passed over: `DELETE /bucket?name` would delete the bucket.
-    fn check_selectors(&self, query: &Query) -> Result<(), Fault> {
+    /// Rejects the selectors of other operations. If they were ignored, `DELETE /bucket?versioning` would delete the
+    /// bucket.
+    fn check_selectors(&self, query: &Query) -> Result<(), S3Error> {
         let mut names: Vec<&str> = query.iter().map(|(name, _)| name).collect();
-        names.retain(|name| known::is_selector(name));
-        let Some(stray) = names.iter().copied().find(|name| !self.knows_parameter(name)) else {
+        names.retain(|name| service_model::is_selector(name));
+        let Some(stray) = names.iter().copied().find(|name| !self.supports_parameter(name)) else {
             return Ok(());
         };
-        if names.iter().all(|name| !self.knows_parameter(name)) {
-            let fault = Fault::new(Code::MethodNotAllowed).field("Method", self.method);
-            return Err(fault.field("ResourceType", stray));
+        if names.iter().all(|name| !self.supports_parameter(name)) {
+            let error = S3Error::new(Code::MethodNotAllowed).field("Method", self.method);
+            return Err(error.field("ResourceType", stray));
         }
         names.sort_unstable();
         let text = format!("Conflicting query string parameters: {}", names.join(", "));
-        Err(Fault::argument("ResourceType", stray, text))
+        Err(S3Error::argument("ResourceType", stray, text))
     }
 
-    fn check_parameter(&self, name: &str, value: &str) -> Result<(), Fault> {
-        // Parameters that begin like this belong to the signature, or are headers, or are what S3 passes over always.
+    fn check_parameter(&self, name: &str, value: &str) -> Result<(), S3Error> {
+        // Parameters that start with `x-` belong to the signature, are headers, or are always ignored by S3.
         let foreign = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
-        if foreign || self.knows_parameter(name) {
+        if foreign || self.supports_parameter(name) {
             return Ok(());
         }
         if name == "versionId" {
-            return Err(Fault::argument(
+            return Err(S3Error::argument(
                 name,
                 value,
                 "This operation does not accept a version-id.",
@@ -204,13 +207,13 @@ impl Operation {
             .iter()
             .find(|(row, misplaced, _)| (*row, *misplaced) == (self.name, name))
         {
-            return Err(Fault::argument(name, value, *text));
+            return Err(S3Error::argument(name, value, *text));
         }
-        // A name without a value is how S3 names operations. One that is newer than what we know of S3 must not become a write
-        // of the object, with a document as its content, or its deletion.
+        // S3 selects operations by parameters without a value. An operation that is newer than the service model must
+        // not be executed as a PutObject of its document, or as a delete.
         let names_operation = value.is_empty() && self.method != "GET" && self.method != "HEAD";
-        if names_operation || known::is_parameter(self.name, name) {
-            return Err(Fault::not_implemented(&format!(
+        if names_operation || service_model::is_parameter(self.name, name) {
+            return Err(S3Error::not_implemented(&format!(
                 "The parameter {name} of {}",
                 self.name
             )));
@@ -218,43 +221,44 @@ impl Operation {
         Ok(())
     }
 
-    /// Whether the parameter has a meaning here.
-    pub(super) fn knows_parameter(&self, name: &str) -> bool {
+    /// Whether the operation supports the parameter.
+    pub(super) fn supports_parameter(&self, name: &str) -> bool {
         let selects = |selector: &str| selector.split('=').next() == Some(name);
         self.selectors.iter().any(|selector| selects(selector)) || self.parameters.contains(&name)
     }
 
-    /// Refuses a header that the operation does not honour, unless it asks for nothing.
-    fn check_header(&self, name: &str, value: &str) -> Result<(), Fault> {
-        if !known::is_header(self.name, name) || value.is_empty() {
+    /// Rejects an unsupported header, unless its value has no effect.
+    fn check_header(&self, name: &str, value: &str) -> Result<(), S3Error> {
+        if !service_model::is_header(self.name, name) || value.is_empty() {
             return Ok(());
         }
-        if !known::is_value(name, value) {
-            return Err(Fault::argument(
+        if !service_model::is_value(name, value) {
+            return Err(S3Error::argument(
                 name,
                 value,
                 "The value of the header is not defined by S3.",
             ));
         }
-        let harmless = harmless_values(name);
-        if harmless.iter().any(|same| same.eq_ignore_ascii_case(value)) {
+        let no_ops = no_op_values(name);
+        if no_ops.iter().any(|same| same.eq_ignore_ascii_case(value)) {
             return Ok(());
         }
         let header = format!("header {name} of {}", self.name);
-        Err(Fault::not_implemented(&if harmless.is_empty() {
+        Err(S3Error::not_implemented(&if no_ops.is_empty() {
             format!("The {header}")
         } else {
             format!("The value {value} of the {header}")
         }))
     }
 
-    /// Whether the operation does what the header says, for every value of the header.
+    /// Whether the operation supports every value of the header.
     pub(super) fn honours_header(&self, name: &str) -> bool {
         !name.starts_with("x-amz-") || COMMON.contains(&name) || self.headers.iter().any(|group| group.contains(&name))
     }
 }
 
-/// Parameters that S3 refuses because they belong to a like operation: a client that sends them would page without end.
+/// The parameters that S3 rejects because they belong to the other version of the listing. If they were ignored, the
+/// client would fetch the first page forever.
 const MISPLACED: [(&str, &str, &str); 3] = [
     (
         "ListObjects",
@@ -283,11 +287,11 @@ mod tests {
             map.insert(*name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         let row = Operation::of(&method, &target, &query, &map).unwrap();
-        (row.name, row.check(&query, &map).map_err(|fault| fault.code))
+        (row.name, row.check(&query, &map).map_err(|error| error.code))
     }
 
     #[test]
-    fn requests_find_their_row() {
+    fn requests_select_their_operation() {
         let cases = [
             (Method::GET, "/", "ListBuckets"),
             (Method::GET, "/bucket", "ListObjects"),
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_s3_does_not_know_is_ignored() {
+    fn input_that_s3_does_not_define_is_ignored() {
         let clients = [
             ("x-amz-api-version", "2006-03-01"),
             ("x-amz-hello", "1"),
@@ -331,7 +335,7 @@ mod tests {
         let lifecycle = of(Method::GET, "/bucket?lifecycle&withUpdatedAt=true", &[]);
         assert_eq!(lifecycle, ("GetBucketLifecycleConfiguration", Ok(())));
         assert_eq!(of(Method::GET, "/bucket?list-type=1", &[]), ("ListObjects", Ok(())));
-        // S3 knows this header, but not here.
+        // S3 defines this header, but not for this operation.
         assert_eq!(
             of(Method::GET, "/bucket/key", &[("x-amz-acl", "public-read")]).1,
             Ok(())
@@ -339,18 +343,18 @@ mod tests {
     }
 
     #[test]
-    fn what_s3_knows_is_honoured_or_refused() {
+    fn headers_that_s3_defines_are_honoured_or_rejected() {
         let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
-        let refused = Err(Code::NotImplemented);
+        let rejected = Err(Code::NotImplemented);
         assert_eq!(put("x-amz-object-lock-mode", "COMPLIANCE"), Ok(()));
-        assert_eq!(put("x-amz-object-lock-event-hold", "ON"), refused);
+        assert_eq!(put("x-amz-object-lock-event-hold", "ON"), rejected);
         assert_eq!(put("x-amz-object-lock-event-hold", "maybe"), Err(Code::InvalidArgument));
         let bucket = |name, value| of(Method::PUT, "/bucket", &[(name, value)]).1;
-        assert_eq!(bucket("x-amz-bucket-namespace", "account-regional"), refused);
+        assert_eq!(bucket("x-amz-bucket-namespace", "account-regional"), rejected);
     }
 
     #[test]
-    fn what_asks_for_nothing_is_accepted() {
+    fn header_values_without_effect_are_accepted() {
         let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
         for (name, value) in [
             ("x-amz-tagging", ""),
@@ -370,34 +374,46 @@ mod tests {
         }
     }
 
-    /// What would else write an object, or delete one or a bucket, in place of what was asked for.
+    /// Otherwise these requests would overwrite an object, or delete an object or a bucket.
     #[test]
-    fn operations_are_not_taken_for_others() {
-        let no = |method, path| of(method, path, &[]).1.unwrap_err();
+    fn unknown_selectors_do_not_fall_back_to_another_operation() {
+        let error_of = |method, path| of(method, path, &[]).1.unwrap_err();
         for path in [
             "/bucket?somethingNew",
             "/bucket/key?somethingNew",
             "/bucket/key?somethingNew=&a=b",
         ] {
-            assert_eq!(no(Method::PUT, path), Code::NotImplemented);
-            assert_eq!(no(Method::DELETE, path), Code::NotImplemented);
+            assert_eq!(error_of(Method::PUT, path), Code::NotImplemented);
+            assert_eq!(error_of(Method::DELETE, path), Code::NotImplemented);
         }
-        assert_eq!(no(Method::DELETE, "/bucket?versioning"), Code::MethodNotAllowed);
-        assert_eq!(no(Method::DELETE, "/bucket/key?acl=1"), Code::MethodNotAllowed);
-        assert_eq!(no(Method::PUT, "/bucket/key?partNumber=1"), Code::MethodNotAllowed);
-        assert_eq!(no(Method::PUT, "/bucket/key?versionId=1"), Code::InvalidArgument);
-        assert_eq!(no(Method::GET, "/bucket?uploads&versioning"), Code::InvalidArgument);
-        // The other version of the listing would begin again at the first key.
-        assert_eq!(no(Method::GET, "/bucket?continuation-token=x"), Code::InvalidArgument);
-        assert_eq!(no(Method::GET, "/bucket?list-type=2&marker=x"), Code::InvalidArgument);
+        assert_eq!(error_of(Method::DELETE, "/bucket?versioning"), Code::MethodNotAllowed);
+        assert_eq!(error_of(Method::DELETE, "/bucket/key?acl=1"), Code::MethodNotAllowed);
+        assert_eq!(
+            error_of(Method::PUT, "/bucket/key?partNumber=1"),
+            Code::MethodNotAllowed
+        );
+        assert_eq!(error_of(Method::PUT, "/bucket/key?versionId=1"), Code::InvalidArgument);
+        assert_eq!(
+            error_of(Method::GET, "/bucket?uploads&versioning"),
+            Code::InvalidArgument
+        );
+        // The other version of the listing would restart at the first key.
+        assert_eq!(
+            error_of(Method::GET, "/bucket?continuation-token=x"),
+            Code::InvalidArgument
+        );
+        assert_eq!(
+            error_of(Method::GET, "/bucket?list-type=2&marker=x"),
+            Code::InvalidArgument
+        );
     }
 
     #[test]
     fn no_row_hides_another() {
-        for (place, row) in TABLE.iter().enumerate() {
+        for (position, row) in TABLE.iter().enumerate() {
             let before = TABLE
                 .iter()
-                .take(place)
+                .take(position)
                 .filter(|other| other.method == row.method && other.scope == row.scope);
             for other in before {
                 let hides = other.selectors.iter().all(|selector| row.selectors.contains(selector));

@@ -2,7 +2,7 @@
 
 use hyper::header::HeaderMap;
 
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 use crate::http::uri::Query;
 
 /// The headers that carry a query. They are also accepted as parameters.
@@ -20,13 +20,13 @@ pub(crate) fn queries<'r>(parameters: &'r Query, headers: &'r HeaderMap) -> impl
         .chain(in_url.map(|(name, value)| (name, value.as_bytes())))
 }
 
-/// Rejects a query on a listing that cannot apply it. The client would take all entries for matches.
-pub(super) fn check(operation: &str, parameters: &Query, headers: &HeaderMap) -> Result<(), Fault> {
+/// Rejects a query on a listing that cannot apply it, because the client would mistake all entries for matches.
+pub(super) fn check(operation: &str, parameters: &Query, headers: &HeaderMap) -> Result<(), S3Error> {
     if !operation.starts_with("List") || operation == "ListObjectsV2" {
         return Ok(());
     }
     queries(parameters, headers).next().map_or(Ok(()), |(name, value)| {
         let message = format!("{operation} does not support a query. Use ListObjectsV2 (list-type=2).");
-        Err(Fault::argument(name, &String::from_utf8_lossy(value), message))
+        Err(S3Error::argument(name, &String::from_utf8_lossy(value), message))
     })
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::known;
-use super::operation::{Operation, Scope, Support, harmless_values};
+use super::operation::{Operation, Scope, Support, no_op_values};
+use super::service_model;
 use super::table::TABLE;
 
 const INTRODUCTION: &str = "\
@@ -145,7 +145,7 @@ const NOTES: &[(&str, &str)] = &[
     ("PutObjectTagging", "Up to 10 tags."),
 ];
 
-/// `docs/reference/s3-compatibility.md`.
+/// Generates the content of `docs/reference/s3-compatibility.md`.
 pub fn surface() -> String {
     let mut text = INTRODUCTION.to_owned();
     for (scope, title) in [
@@ -155,7 +155,7 @@ pub fn surface() -> String {
     ] {
         text.push_str(&section(scope, title));
     }
-    text.push_str(&refused_headers());
+    text.push_str(&rejected_headers());
     text.push('\n');
     text.push_str(CLOSING);
     text
@@ -192,20 +192,25 @@ fn rank(support: Support) -> usize {
     }
 }
 
-/// The headers that S3 knows and operations that work refuse.
-fn refused_headers() -> String {
-    let mut refusing: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+/// The table of the headers that S3 defines but that implemented operations reject.
+fn rejected_headers() -> String {
+    let mut rejecting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for row in TABLE.iter().filter(|row| matches!(row.support, Support::Full(_))) {
-        for name in known::headers_of(row.name).filter(|name| !row.honours_header(name)) {
-            refusing.entry(name).or_default().push(row.name);
+        for name in service_model::headers_of(row.name).filter(|name| !row.honours_header(name)) {
+            rejecting.entry(name).or_default().push(row.name);
         }
     }
     let mut text = "\n## Rejected headers\n\n| Header | Accepted values | Operations |\n|---|---|---|\n".to_owned();
-    for (name, mut operations) in refusing {
+    for (name, mut operations) in rejecting {
         operations.sort_unstable();
-        let fine: Vec<String> = harmless_values(name).iter().map(|value| format!("`{value}`")).collect();
+        let accepted: Vec<String> = no_op_values(name).iter().map(|value| format!("`{value}`")).collect();
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "| `{name}` | {} | {} |", fine.join(", "), operations.join(", "));
+        let _ = writeln!(
+            text,
+            "| `{name}` | {} | {} |",
+            accepted.join(", "),
+            operations.join(", ")
+        );
     }
     text
 }
@@ -215,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_about_operations() {
+    fn every_note_names_an_operation_in_the_table() {
         for (name, _) in NOTES {
             assert!(TABLE.iter().any(|row| row.name == *name), "{name}");
         }

@@ -1,4 +1,4 @@
-//! The surface: one row for every operation of S3, with the parameters and headers that mean something here.
+//! The routing table: one row for each S3 operation, with its supported parameters and headers.
 
 use super::headers::{
     ANNOTATION_CONDITIONS, BYPASS_GOVERNANCE, CUSTOMER_ENCRYPTION, DELETE_CONDITIONS, ENCRYPTION, GRANTS, LOCK,
@@ -91,14 +91,14 @@ const DIRECTIVES: Names = &[
     "x-amz-object-annotation-directive",
 ];
 const OBJECT_SIZE: Names = &["x-amz-mp-object-size"];
-const WANTED: Names = &["x-amz-object-attributes", "x-amz-max-parts", "x-amz-part-number-marker"];
+const ATTRIBUTE_SELECTION: Names = &["x-amz-object-attributes", "x-amz-max-parts", "x-amz-part-number-marker"];
 const ATTRIBUTES: Names = &["x-amz-optional-object-attributes"];
 const BYPASS: Names = &[BYPASS_GOVERNANCE];
 /// AWS no longer requires this token to enable Object Lock on an existing bucket.
 const LOCK_TOKEN: Names = &["x-amz-bucket-object-lock-token"];
-/// No bucket asks for a second factor.
+/// No bucket requires MFA, so this header has no effect.
 const MFA: Names = &["x-amz-mfa"];
-/// There are no destinations that could be tried.
+/// Destinations are never tested with a message, so there is no validation to skip.
 const VALIDATION: Names = &["x-amz-skip-destination-validation"];
 
 const fn row(name: &'static str, method: &'static str, scope: Scope, selectors: Names, support: Support) -> Operation {
@@ -114,7 +114,7 @@ const fn row(name: &'static str, method: &'static str, scope: Scope, selectors: 
 }
 
 impl Operation {
-    /// The same row with the parameters and groups of headers that it understands.
+    /// Sets the supported parameters and groups of headers.
     const fn with(self, parameters: Names, headers: &'static [Names]) -> Operation {
         Operation {
             parameters,
@@ -124,7 +124,7 @@ impl Operation {
     }
 }
 
-/// Every operation of S3 that is told apart, those with more selectors first.
+/// All S3 operations. The first matching row is used, so rows with more selectors come first.
 #[rustfmt::skip] // One line for each operation.
 pub const TABLE: &[Operation] = &[
     row("ListBuckets", "GET", Service, NONE, Full(Handler::ListBuckets)).with(BUCKETS, &[]),
@@ -220,7 +220,7 @@ pub const TABLE: &[Operation] = &[
     row("GetObjectAnnotation", "GET", Object, &["annotation", "annotationName"], Full(Handler::Annotations))
         .with(VERSION, &[CHECKSUM_MODE]),
     row("ListObjectAnnotations", "GET", Object, &["annotation"], Full(Handler::Annotations)).with(ANNOTATIONS, &[]),
-    row("GetObjectAttributes", "GET", Object, &["attributes"], Full(Handler::GetObjectAttributes)).with(VERSION, &[WANTED, CUSTOMER_ENCRYPTION]),
+    row("GetObjectAttributes", "GET", Object, &["attributes"], Full(Handler::GetObjectAttributes)).with(VERSION, &[ATTRIBUTE_SELECTION, CUSTOMER_ENCRYPTION]),
     row("GetObjectLegalHold", "GET", Object, &["legal-hold"], Full(Handler::GetObjectLegalHold)).with(VERSION, &[]),
     row("GetObjectRetention", "GET", Object, &["retention"], Full(Handler::GetObjectRetention)).with(VERSION, &[]),
     row("GetObjectTagging", "GET", Object, &["tagging"], Full(Handler::Tagging)).with(VERSION, &[]),

@@ -8,7 +8,7 @@ use crate::body::Body;
 use crate::bucket::BucketInfo;
 use crate::encryption::CustomerKey;
 use crate::error::StoreError;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::Bypass;
 use crate::object::version::VersionId;
@@ -26,8 +26,8 @@ pub(crate) struct Address<'a> {
 }
 
 /// Parses a version ID from the request argument `name`.
-pub(crate) fn parse_version(name: &str, text: &str) -> Result<VersionId, Fault> {
-    VersionId::parse(text).ok_or_else(|| Fault::argument(name, text, "Invalid version id specified"))
+pub(crate) fn parse_version(name: &str, text: &str) -> Result<VersionId, S3Error> {
+    VersionId::parse(text).ok_or_else(|| S3Error::argument(name, text, "Invalid version id specified"))
 }
 
 impl<'a> Address<'a> {

@@ -1,6 +1,6 @@
 //! How long caches may keep the responses of a content-addressed bucket.
 
-use super::call::Call;
+use super::request::S3Request;
 use crate::access::Rules;
 use crate::bucket::Caller;
 
@@ -20,9 +20,9 @@ pub(crate) enum Route {
 ///
 /// A shared cache serves a response to anyone who requests its URL, also after a presigned URL has expired. It may therefore
 /// store only responses that every anonymous caller would get.
-pub(super) fn of_content_addressed(call: &Call, rules: &Rules) -> &'static str {
-    let is_anonymous = match call.scene.route {
-        Route::Api => call.caller == Caller::Anonymous,
+pub(super) fn of_content_addressed(request: &S3Request, rules: &Rules) -> &'static str {
+    let is_anonymous = match request.context.route {
+        Route::Api => request.caller == Caller::Anonymous,
         Route::Website => true,
         Route::WebsiteSubstitute => return "no-cache",
     };

@@ -1,4 +1,4 @@
-//! How a front door behaves, and what it asks and tells the program around it.
+//! The configuration of an S3 server, including its callbacks into the embedding application.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,73 +11,76 @@ use hyper::header::CONTENT_LENGTH;
 use tokio::time::Instant;
 
 use crate::access::rate::Rates;
-use crate::http::answer::ResponseBody;
 use crate::http::clock::{self, WallTime};
 use crate::http::connection::now;
 use crate::http::connection::proxy::Proxies;
-use crate::http::intake::Intake;
-use crate::http::notes::RequestRecord;
+use crate::http::raw_body::RawBody;
+use crate::http::request_log::RequestRecord;
+use crate::http::response::ResponseBody;
 use crate::settings::encryption::Defaults;
 
-/// How a front door behaves.
+/// The configuration of an S3 server.
 #[derive(Clone)]
-pub struct FrontDoorConfig {
+pub struct S3ServerConfig {
     /// The region that requests must be signed for.
     pub region: String,
-    /// The domain in front of which bucket names may stand, without a leading dot, besides `localhost` and `s3.localhost`;
-    /// path style always works.
+    /// The base domain for virtual-hosted-style requests, without a leading dot, in addition to `localhost` and
+    /// `s3.localhost`. Path-style requests always work.
     pub domain: Option<String>,
-    /// What stands in front of every path, such as `/s3`, where S3 is a part of a larger site: signatures cover it. Hosts name
-    /// no buckets then.
+    /// A prefix of every path, such as `/s3`, if S3 is served as part of a larger site. Signatures cover the prefix. It
+    /// disables virtual-hosted-style requests.
     pub prefix: Option<String>,
-    /// Proxies that are believed when they say who the client is.
+    /// The proxies that are trusted to report the client's address.
     pub proxies: Proxies,
-    /// How many connections each listener holds; for further ones, those are closed that are idle longest.
+    /// The maximum number of connections per listener. Beyond it, the longest-idle connections are closed.
     pub connections_max: usize,
-    /// The largest request head.
+    /// The maximum size of a request's headers.
     pub header_max_bytes: usize,
-    /// The largest XML document.
+    /// The maximum size of an XML request body.
     pub xml_max_bytes: u64,
-    /// How long a request head may take to arrive.
+    /// The timeout for receiving a request's headers.
     pub header_read_timeout_ms: u64,
     /// How long a client may send nothing in the middle of a body.
     pub body_idle_timeout_ms: u64,
-    /// How long a connection may stay open between two requests. Longer than clients and proxies keep unused connections
-    /// for later (60 s: .NET, load balancers of AWS; 90 s: Go; 120 s: older .NET, Caddy), so that it is they who close
-    /// them: a request that is sent at the moment in which the server closes is lost.
+    /// How long a connection may be idle between requests.
+    ///
+    /// A request is lost if it is sent just as the server closes the connection, so the client should close first. This
+    /// timeout must therefore exceed those of clients and proxies: 60 s for .NET and AWS load balancers, 90 s for Go,
+    /// and 120 s for older .NET and Caddy.
     pub idle_timeout_ms: u64,
-    /// How long copying an object or completing an upload may take before the answer begins, and with it white space that
-    /// keeps the connection alive. An error that is found later stands in an answer of status `200`, as AWS documents it.
+    /// How long a copy or a multipart completion may run before its response starts, with white space that keeps the
+    /// connection alive. As on AWS, a later error is reported in the body of the `200` response.
     pub early_answer_ms: u64,
-    /// How objects are encrypted of which neither their writers nor their buckets say it.
+    /// The encryption of objects for which neither the request nor the bucket specifies one.
     pub default_encryption: Option<Defaults>,
-    /// Whether customers may send their own keys where others can read along: without TLS, from another machine.
+    /// Whether SSE-C keys are accepted from other machines without TLS, which exposes them to eavesdropping.
     pub customer_keys_over_http: bool,
-    /// How long a server that is to stop serves on, while [`health`](Self::health) says already that it does not.
+    /// How long the server keeps serving after shutdown starts, while [`health`](Self::health) already reports it as
+    /// unhealthy.
     pub shutdown_delay_ms: u64,
-    /// How long open requests may take to end after the shutdown.
+    /// How long requests in progress may take to finish at shutdown.
     pub shutdown_grace_ms: u64,
-    /// How many keys of one DeleteObjects request are deleted at the same time.
+    /// How many keys of one DeleteObjects request are deleted concurrently.
     pub delete_parallelism: usize,
-    /// How much each access key may ask for in a second, and what they did.
+    /// The rate limits and the recent usage of access keys.
     pub rates: Arc<Rates>,
-    /// The webhooks that can be told of changes, by their names in the configuration.
+    /// The names of the configured webhooks, to which buckets can send event notifications.
     pub webhooks: Vec<String>,
     /// The wall clock that signatures are compared with.
     pub clock: Arc<dyn Fn() -> WallTime + Send + Sync>,
-    /// Answers `GET /health` and the other readiness probes.
+    /// Supplies the result of `GET /health` and the other readiness probes.
     pub health: Arc<dyn Fn() -> HealthFuture + Send + Sync>,
-    /// Is told of every request that was answered, but for those for `/health`.
-    pub served: Arc<dyn Fn(Served) + Send + Sync>,
-    /// Is told more of every such request, when all of its answer was sent; for a log of requests.
+    /// Called for every request except health probes, when its response starts.
+    pub served: Arc<dyn Fn(RequestMetrics) + Send + Sync>,
+    /// Called with the access log record of each such request, when its response has been sent completely.
     pub log_request: Option<Arc<dyn Fn(RequestRecord) + Send + Sync>>,
-    /// A runtime with timers on which large bodies are sent over HTTP/1, so that they keep no other request waiting.
+    /// A runtime, with timers enabled, that sends large HTTP/1 bodies so that they do not delay other requests.
     pub downloads: Option<tokio::runtime::Handle>,
 }
 
-impl Default for FrontDoorConfig {
-    fn default() -> FrontDoorConfig {
-        FrontDoorConfig {
+impl Default for S3ServerConfig {
+    fn default() -> S3ServerConfig {
+        S3ServerConfig {
             region: "us-east-1".to_owned(),
             domain: None,
             prefix: None,
@@ -105,45 +108,45 @@ impl Default for FrontDoorConfig {
     }
 }
 
-/// A request that was answered; the body of the answer may be on its way.
+/// The metrics of a request whose response has started. The response body may still be in transit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Served {
-    /// The operation of S3, or `none` where the request was refused before that was known.
+pub struct RequestMetrics {
+    /// The name of the S3 operation, or `none` if the request was rejected before it was routed.
     pub operation: &'static str,
-    /// The status of the answer.
+    /// The HTTP status of the response.
     pub status: u16,
-    /// From the head of the request to that of the answer.
+    /// The time from the request's headers to the response's headers.
     pub took: Duration,
-    /// The bytes of the request's body that came until then.
+    /// The bytes of the request body that were received in that time.
     pub received_bytes: u64,
-    /// How long the body of the answer is to be; 0 where that is not known yet.
+    /// The declared length of the response body, or 0 if it is not known yet.
     pub sent_bytes: u64,
 }
 
-impl Served {
-    /// A request that began then.
-    pub(crate) fn of(intake: &Intake, answer: &Response<ResponseBody>, began: Instant) -> Served {
-        // A body that is read while it is sent does not know its length, but the head says it.
-        let announced = || answer.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
-        let sent_bytes = answer.body().size_hint().exact().or_else(announced);
-        Served {
-            operation: intake.notes.operation_name(),
-            status: answer.status().as_u16(),
-            took: now().saturating_duration_since(began),
-            received_bytes: intake.received_bytes(),
+impl RequestMetrics {
+    /// The metrics of a request that started at `started`.
+    pub(crate) fn of(raw_body: &RawBody, response: &Response<ResponseBody>, started: Instant) -> RequestMetrics {
+        // A streamed body has no size hint, but its `Content-Length` gives the length.
+        let declared = || response.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+        let sent_bytes = response.body().size_hint().exact().or_else(declared);
+        RequestMetrics {
+            operation: raw_body.details.operation_name(),
+            status: response.status().as_u16(),
+            took: now().saturating_duration_since(started),
+            received_bytes: raw_body.received_bytes(),
             sent_bytes: sent_bytes.unwrap_or_default(),
         }
     }
 }
 
-/// What [`FrontDoorConfig::health`] returns.
+/// What [`S3ServerConfig::health`] returns.
 pub type HealthFuture = Pin<Box<dyn Future<Output = Health> + Send>>;
 
-/// The health of the node behind the front door, with details: JSON.
+/// The health of the node behind the server, with details in JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// It can serve: `200`.
+    /// The node can serve requests; the probe returns `200`.
     Well(String),
-    /// It cannot: `503`.
+    /// The node cannot serve requests; the probe returns `503`.
     Unwell(String),
 }

@@ -7,13 +7,13 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderName};
 use hyper::http::request::Parts;
 
-use super::call::with_hoisted;
+use super::request::with_query_headers;
 use crate::bucket::BucketName;
 use crate::error::StoreError;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::headers;
-use crate::http::notes::Notes;
+use crate::http::request_log::RequestDetails;
+use crate::http::response::S3Response;
 use crate::http::uri::{Query, Target};
 use crate::reads::{CONSISTENCY, Guarantee, Observed, SESSION, STALE_S, SessionToken, offline, with_write_token};
 use crate::routing::operation::Operation;
@@ -33,7 +33,7 @@ pub(crate) struct ModalRead {
 }
 
 /// The mode that a request chooses, if it chooses one.
-fn requested_mode(headers: &HeaderMap) -> Result<Option<ReadMode>, Fault> {
+fn requested_mode(headers: &HeaderMap) -> Result<Option<ReadMode>, S3Error> {
     if headers::text(headers, TIGRIS_CONSISTENT)?.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Ok(Some(ReadMode::Linearizable));
     }
@@ -60,7 +60,7 @@ pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> O
         operation.is_ok_and(|operation| matches!(operation.name, "GetObject" | "HeadObject"))
     };
     let mode = || match query.iter().any(|(name, _)| is_choice(name)) {
-        true => requested_mode(&with_hoisted(parts.headers.clone(), query)?),
+        true => requested_mode(&with_query_headers(parts.headers.clone(), query)?),
         false => requested_mode(&parts.headers),
     };
     let is_candidate = [Method::GET, Method::HEAD].contains(&parts.method)
@@ -72,17 +72,17 @@ pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> O
 
 /// Runs a write, and adds the session token to its response if the bucket allows local reads.
 pub(crate) async fn with_token(
-    write: impl Future<Output = Result<Answer, Fault>>,
-    notes: Notes,
-) -> Result<Answer, Fault> {
+    write: impl Future<Output = Result<S3Response, S3Error>>,
+    details: RequestDetails,
+) -> Result<S3Response, S3Error> {
     let (result, token) = with_write_token(write).await;
-    let token = notes.has_local_reads().then(|| token.to_string());
+    let token = details.has_local_reads().then(|| token.to_string());
     Ok(result?.opt_header(HeaderName::from_static(SESSION), token))
 }
 
-fn parsed<T: std::str::FromStr<Err = &'static str>>(headers: &HeaderMap, name: &str) -> Result<Option<T>, Fault> {
+fn parsed<T: std::str::FromStr<Err = &'static str>>(headers: &HeaderMap, name: &str) -> Result<Option<T>, S3Error> {
     let parse = |text: &str| {
-        let invalid = |reason| Fault::argument(name, text, format!("Invalid {name}: {reason}."));
+        let invalid = |reason| S3Error::argument(name, text, format!("Invalid {name}: {reason}."));
         text.parse().map_err(invalid)
     };
     headers::text(headers, name)?.map(parse).transpose()
@@ -90,7 +90,7 @@ fn parsed<T: std::str::FromStr<Err = &'static str>>(headers: &HeaderMap, name: &
 
 impl ModalRead {
     /// Returns `None` if the bucket allows only linearizable reads, whatever the request chooses.
-    pub(crate) fn of(headers: &HeaderMap, settings: &Settings, is_head: bool) -> Result<Option<ModalRead>, Fault> {
+    pub(crate) fn of(headers: &HeaderMap, settings: &Settings, is_head: bool) -> Result<Option<ModalRead>, S3Error> {
         let (requested, token) = (requested_mode(headers)?, parsed(headers, SESSION)?);
         let consistency = settings.consistency();
         let guarantee = match (requested.unwrap_or(consistency.mode), settings.content_addressing()) {
@@ -104,7 +104,7 @@ impl ModalRead {
         };
         if guarantee == Guarantee::Linearizable && offline::limit_ms().is_some() {
             let message = "This site cannot reach a majority of the replicas, and serves only local reads.";
-            return Err(Fault::with(Code::ServiceUnavailable, message));
+            return Err(S3Error::with(Code::ServiceUnavailable, message));
         }
         let outcome = OnceLock::new();
         Ok((consistency.allows_local_reads()).then_some(ModalRead { guarantee, outcome }))
@@ -117,7 +117,7 @@ impl ModalRead {
     }
 
     /// Adds the headers to the response. A caller that is denied access learns nothing about the key.
-    pub(crate) fn report(&self, result: Result<Answer, Fault>) -> Result<Answer, Fault> {
+    pub(crate) fn report(&self, result: Result<S3Response, S3Error>) -> Result<S3Response, S3Error> {
         let Some((token, staleness)) = self.outcome.get() else {
             return result;
         };
@@ -130,13 +130,13 @@ impl ModalRead {
         let headers = [(CONSISTENCY, mode.to_string()), (SESSION, token.to_string())];
         let headers = headers.into_iter().chain(stale_s);
         match result {
-            Ok(answer) => Ok(headers.fold(answer, |answer, (name, value)| {
-                answer.header(HeaderName::from_static(name), value)
+            Ok(response) => Ok(headers.fold(response, |response, (name, value)| {
+                response.header(HeaderName::from_static(name), value)
             })),
-            Err(fault) if [Code::NoSuchKey, Code::PreconditionFailed, Code::InvalidRange].contains(&fault.code) => {
-                Err(headers.fold(fault, |fault, (name, value)| fault.header(name, value)))
+            Err(error) if [Code::NoSuchKey, Code::PreconditionFailed, Code::InvalidRange].contains(&error.code) => {
+                Err(headers.fold(error, |error, (name, value)| error.header(name, value)))
             }
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 
 use hyper::header::AUTHORIZATION;
 
-use super::call::Call;
+use super::request::S3Request;
 use crate::access::actions;
 use crate::access::budget::Evaluation;
 use crate::access::facts::{COPY_SOURCE, Facts, IF_MATCH, Key, Source, UPLOAD_HEADERS};
@@ -40,7 +40,7 @@ pub(super) struct Entry<'e> {
 
 /// The facts for one action of a request.
 pub(super) struct RequestFacts<'c> {
-    call: &'c Call,
+    request: &'c S3Request,
     action: &'static str,
     caller_name: Option<&'c str>,
     entry: Entry<'c>,
@@ -65,28 +65,30 @@ impl Facts for RequestFacts<'_> {
             Key::RequestTag(tag) => return borrowed(self.new_tags().get(tag)),
             Key::Known(known) => known.source,
         };
-        let scene = &self.call.scene;
+        let context = &self.request.context;
         let names = || self.caller_name.into_iter().chain(self.caller());
         match source {
             Source::TagNames => borrowed(self.new_tags().iter().map(|tag| tag.key.as_str())),
             Source::Parameter(name) => borrowed(self.parameter(name)),
-            Source::Header(COPY_SOURCE) => borrowed(scene.copy_source.get().into_iter().flatten().map(String::as_str)),
+            Source::Header(COPY_SOURCE) => {
+                borrowed(context.copy_source.get().into_iter().flatten().map(String::as_str))
+            }
             Source::Header(name) => borrowed(self.effective_header(name)),
-            Source::Address => owned(scene.peer.address),
-            Source::Tls => truth(scene.peer.secure),
-            Source::TlsVersion => borrowed(scene.peer.tls_version),
-            Source::Never => truth(false),
-            Source::Creation => truth(CREATING.contains(&scene.operation.name)),
+            Source::Address => owned(context.peer.address),
+            Source::Tls => boolean(context.peer.secure),
+            Source::TlsVersion => borrowed(context.peer.tls_version),
+            Source::Never => boolean(false),
+            Source::Creation => boolean(CREATING.contains(&context.operation.name)),
             Source::RetainUntil => owned(self.retain_until().map(clock::iso_ms)),
             Source::RetentionDays => {
-                let remaining_s = |until: Timestamp| until.seconds().saturating_sub_signed(scene.now.seconds());
+                let remaining_s = |until: Timestamp| until.seconds().saturating_sub_signed(context.now.seconds());
                 owned(
                     self.retain_until()
                         .map(|until| remaining_s(until).div_ceil(DAY_MS / 1000)),
                 )
             }
-            Source::Date => owned([clock::iso(scene.now)]),
-            Source::Epoch => owned([scene.now.seconds()]),
+            Source::Date => owned([clock::iso(context.now)]),
+            Source::Epoch => owned([context.now.seconds()]),
             Source::Caller => borrowed(self.caller()),
             Source::CallerName => borrowed(names()),
             Source::CallerArn => owned(names().map(|name| format!("arn:aws:iam:::user/{name}"))),
@@ -95,7 +97,7 @@ impl Facts for RequestFacts<'_> {
             Source::SignatureVersion => borrowed(self.signature().map(|signature| signature.version)),
             Source::SignatureAge => {
                 let signed = self.signature().and_then(|signature| clock::parse_any(signature.date?));
-                owned(signed.map(|signed| (scene.now.seconds() - signed.seconds()).max(0) * 1000))
+                owned(signed.map(|signed| (context.now.seconds() - signed.seconds()).max(0) * 1000))
             }
         }
     }
@@ -115,7 +117,7 @@ struct Signature<'c> {
 
 impl<'c> RequestFacts<'c> {
     pub(super) fn new(
-        call: &'c Call,
+        request: &'c S3Request,
         action: &'static str,
         caller_name: Option<&'c str>,
         entry: Entry<'c>,
@@ -123,7 +125,7 @@ impl<'c> RequestFacts<'c> {
         evaluation: &'c Evaluation,
     ) -> RequestFacts<'c> {
         RequestFacts {
-            call,
+            request,
             action,
             caller_name,
             entry,
@@ -136,30 +138,30 @@ impl<'c> RequestFacts<'c> {
 
     /// The tags that the request gives an object. Invalid tags count as none, and the operation rejects them.
     pub(super) fn new_tags(&self) -> &Tags {
-        let scene = &self.call.scene;
-        let of_upload = || scene.upload.get().map(|upload| &upload.tags);
+        let context = &self.request.context;
+        let of_upload = || context.upload.get().map(|upload| &upload.tags);
         let in_header = || {
             let text = self
                 .header(TAGGING)
-                .filter(|_| DESCRIBING.contains(&scene.operation.name));
+                .filter(|_| DESCRIBING.contains(&context.operation.name));
             let tags = text.and_then(Tags::decode);
             tags.and_then(|tags| tags.checked(OBJECT_TAGS_MAX).ok())
                 .unwrap_or_default()
         };
-        let known = scene.new_tags.get().or_else(of_upload);
+        let known = context.new_tags.get().or_else(of_upload);
         known.unwrap_or_else(|| self.header_tags.get_or_init(in_header))
     }
 
     /// Whether the key exists for the action. A write that also sets an ACL or tags needs further `Put` actions, which have the
     /// keys of the write.
     fn defines(&self, key: &Key) -> bool {
-        let of_operation = || actions::of_operation(self.call.scene.operation.name);
+        let of_operation = || actions::of_operation(self.request.context.operation.name);
         key.exists_for(self.action) || (self.action.starts_with("Put") && key.exists_for(of_operation()))
     }
 
     fn parameter(&self, name: &str) -> Option<&str> {
-        let sent = self.call.query.get(name);
-        let sent = sent.filter(|_| self.call.scene.operation.parameters.contains(&name));
+        let sent = self.request.query.get(name);
+        let sent = sent.filter(|_| self.request.context.operation.parameters.contains(&name));
         match name {
             "prefix" => self.entry.prefix.or(sent),
             "delimiter" => sent,
@@ -171,18 +173,18 @@ impl<'c> RequestFacts<'c> {
 
     /// The value of a header, if the operation acts on it. Parts have the headers of their upload.
     fn effective_header(&self, name: &str) -> Option<&str> {
-        let operation = self.call.scene.operation;
+        let operation = self.request.context.operation;
         let is_effective = match name {
             IF_MATCH if operation.name == "DeleteObjects" => return self.entry.etag,
             IF_MATCH => operation.name == "DeleteObject" || CREATING.contains(&operation.name),
-            // Values other than `*` let a write replace the object, so they are no promise to create it.
+            // Values other than `*` let a write replace the object, so they do not guarantee a creation.
             "if-none-match" => {
-                let condition = headers::write_condition(&self.call.headers).ok()?;
+                let condition = headers::write_condition(&self.request.headers).ok()?;
                 let only_creates = condition.if_none_match == WriteCondition::create().if_none_match;
                 return (only_creates && CREATING.contains(&operation.name)).then_some("*");
             }
-            _ if LOCK.contains(&name) && self.call.scene.new_lock.get().is_some() => {
-                let mut values = self.call.scene.new_lock.get()?.iter();
+            _ if LOCK.contains(&name) && self.request.context.new_lock.get().is_some() => {
+                let mut values = self.request.context.new_lock.get()?.iter();
                 return values
                     .find(|(header, _)| *header == name)
                     .map(|(_, value)| value.as_str());
@@ -190,7 +192,7 @@ impl<'c> RequestFacts<'c> {
             PAYLOAD_HASH => !operation.is_form(),
             _ if !name.starts_with("x-amz-") => true,
             _ if UPLOAD_HEADERS.contains(&name) && operation.selectors.contains(&"uploadId") => {
-                return self.call.scene.upload.get()?.headers.get(name);
+                return self.request.context.upload.get()?.headers.get(name);
             }
             _ if UPLOAD_HEADERS.contains(&name) && DESCRIBING.contains(&operation.name) => true,
             _ => operation.headers.iter().any(|group| group.contains(&name)),
@@ -203,11 +205,11 @@ impl<'c> RequestFacts<'c> {
     }
 
     fn header(&self, name: &str) -> Option<&'c str> {
-        headers::text(&self.call.headers, name).ok().flatten()
+        headers::text(&self.request.headers, name).ok().flatten()
     }
 
     fn caller(&self) -> Option<&'c str> {
-        match &self.call.caller {
+        match &self.request.caller {
             Caller::Key(key) => Some(key.as_str()),
             Caller::Anonymous => None,
         }
@@ -216,10 +218,10 @@ impl<'c> RequestFacts<'c> {
     /// Uses only the headers and parameters that authentication used.
     fn signature(&self) -> Option<Signature<'c>> {
         self.caller()?;
-        let (query, date) = (&self.call.query, self.header("x-amz-date"));
+        let (query, date) = (&self.request.query, self.header("x-amz-date"));
         let (place, is_version_4, date) = match self.header(AUTHORIZATION.as_str()) {
             // Forms of Version 4 must have the date as a field, and those of Version 2 have none.
-            _ if self.call.scene.operation.is_form() => ("POST", date.is_some(), date),
+            _ if self.request.context.operation.is_form() => ("POST", date.is_some(), date),
             Some(text) => (
                 "REST-HEADER",
                 text.trim_start().starts_with("AWS4"),
@@ -241,6 +243,6 @@ fn owned(values: impl IntoIterator<Item = impl ToString>) -> Vec<Cow<'static, st
     values.into_iter().map(|value| value.to_string().into()).collect()
 }
 
-fn truth(value: bool) -> Vec<Cow<'static, str>> {
+fn boolean(value: bool) -> Vec<Cow<'static, str>> {
     borrowed([if value { "true" } else { "false" }])
 }

@@ -1,14 +1,17 @@
-//! The operations of S3: who may call them, and one function for each that is served.
+//! The S3 operations, with one handler for each in `ops`, and their authorisation.
+//!
+//! A handler receives the shared `ServerState` and an authenticated `S3Request`. It authorises the request through an
+//! `Authorizer` before it changes anything or returns any data.
 
 mod address;
+pub(crate) mod authorizer;
 pub(crate) mod caching;
-pub(crate) mod call;
 pub(crate) mod config;
 pub(crate) mod consistency;
-pub(crate) mod door;
+pub(crate) mod context;
 mod facts;
-pub(crate) mod gate;
 pub(crate) mod ops;
-pub(crate) mod refusals;
-pub(crate) mod scene;
+pub(crate) mod request;
+pub(crate) mod server;
+pub(crate) mod unsupported_log;
 mod upload_context;

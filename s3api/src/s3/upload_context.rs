@@ -33,8 +33,8 @@ impl UploadContext {
     }
 
     /// Completes the metadata of a new upload, so that [`UploadContext::of`] returns these headers.
-    pub(super) fn record(request: &HeaderMap, metadata: &mut Metadata) {
-        let sent = collect(|name| headers::text(request, name).ok().flatten());
+    pub(super) fn record(request_headers: &HeaderMap, metadata: &mut Metadata) {
+        let sent = collect(|name| headers::text(request_headers, name).ok().flatten());
         if sent != implied(metadata) {
             metadata.beside.insert(RECORD.to_owned(), sent.encode());
         }

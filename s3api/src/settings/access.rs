@@ -1,4 +1,4 @@
-//! What the settings of a bucket say about who may do what.
+//! Derives the access rules of a bucket from its settings.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,17 @@ use super::versioning::Versioning;
 use super::{Setting, Settings};
 use crate::access::acl::Acl;
 use crate::access::policy::Policy;
-use crate::access::{Block, Ownership, PolicyRule, Rules};
+use crate::access::{Ownership, PolicyRule, PublicAccessBlock, Rules};
 use crate::bucket::{AccessKey, BucketInfo};
 use crate::tags::Tags;
 
-/// Whether everybody, or everybody with any access key, may read, list or write something by the rules of the bucket, or read
-/// its objects as a website. Single objects can be public in a bucket that is not.
+/// Whether anonymous users or all access keys may read, list or write anything in the bucket, through S3 or its
+/// website. Individual objects can be public even if the bucket is not.
 pub fn is_public(bucket: &BucketInfo, settings: &Settings) -> bool {
     !public_through(bucket, settings).is_empty()
 }
 
-/// The access keys that the policy of a bucket names, each once.
+/// The access keys that the bucket policy refers to.
 pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<AccessKey> {
     match &settings.rules(bucket).policy {
         PolicyRule::Known { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
@@ -31,7 +31,7 @@ pub fn policy_warnings(bucket: &BucketInfo, settings: &Settings) -> Vec<String> 
     let Some(policy) = rules.known_policy() else {
         return Vec::new();
     };
-    let mut warnings: Vec<String> = policy.doubtful_numbers().collect();
+    let mut warnings: Vec<String> = policy.ambiguous_numbers().collect();
     if rules.is_versioned {
         warnings.extend(policy.denials_without_versions());
     }
@@ -56,14 +56,16 @@ impl Rules {
             }
             Some(Err(_)) => PolicyRule::Unreadable,
         };
-        // What cannot be read here was set by a later version; it counts as the strictest that it could be.
+        // A setting that cannot be parsed was written by a later release. Assume its strictest possible value.
         let block = settings.get(Setting::PublicAccessBlock);
         let ownership = settings.get(Setting::Ownership);
         let enforced = Ownership::BucketOwnerEnforced;
         Rules {
             is_versioned: settings.versioning() != Versioning::Unversioned,
             policy,
-            block: block.map_or(Block::default(), |text| Block::parse(text).unwrap_or(Block::ALL)),
+            block: block.map_or(PublicAccessBlock::default(), |text| {
+                PublicAccessBlock::parse(text).unwrap_or(PublicAccessBlock::ALL)
+            }),
             ownership: ownership.map(|text| Ownership::parse(text).unwrap_or(enforced)),
             acl: settings.get(Setting::Acl).and_then(Acl::parse),
         }

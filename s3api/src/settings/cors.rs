@@ -1,8 +1,8 @@
-//! Rules by which a bucket may be used from pages of other sites (CORS).
+//! Cross-origin resource sharing (CORS) rules of a bucket.
 //!
-//! A browser tells with `Origin` which site a page is of, and shows the page an answer only if the answer allows it. It asks
-//! first (a preflight) before it sends what a form could not. The first rule that fits a request decides, as on S3; what is
-//! answered to a page and to a browser that asks is the same.
+//! A browser sends the page's site in `Origin`, and exposes a response to the page only if its headers allow that.
+//! Before a request that an HTML form could not send, it also sends a preflight request. As in S3, the first matching
+//! rule applies, and preflight and actual requests receive the same CORS headers.
 
 use hyper::Method;
 use hyper::header::{
@@ -11,22 +11,22 @@ use hyper::header::{
     ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderName, HeaderValue, ORIGIN, VARY,
 };
 
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{group, int, text, token};
 use crate::http::xml::{self, Element, Schema};
 
-/// The longest document.
+/// The maximum size of a CORS configuration.
 pub(crate) const DOCUMENT_MAX_BYTES: u64 = 64 << 10;
-/// The most rules of a bucket.
+/// The maximum number of rules per bucket.
 const RULES_MAX: usize = 100;
-/// The longest name of a rule.
+/// The maximum length of a rule ID.
 const ID_MAX_CHARACTERS: usize = 255;
-/// The most headers that a browser can ask about; pages need a few.
-const ASKED_MAX: usize = 100;
-/// What a rule can allow.
+/// The maximum number of names in `Access-Control-Request-Headers`. Real pages need only a few.
+const REQUESTED_HEADERS_MAX: usize = 100;
+/// The methods that a rule can allow.
 const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
-/// What an answer depends on, where a rule fits.
-const DEPENDS_ON: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
+/// The `Vary` header of a response for which a rule matched.
+const VARY_HEADERS: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
 const CONFIGURATION: Schema = group("CORSConfiguration", &[RULE.required().repeated()]);
 const RULE: Schema = group(
@@ -41,7 +41,7 @@ const RULE: Schema = group(
     ],
 );
 
-/// The rules of a bucket, ready to be asked.
+/// The parsed CORS rules of a bucket.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Rules(Vec<Rule>);
 
@@ -49,13 +49,13 @@ pub(crate) struct Rules(Vec<Rule>);
 struct Rule {
     origins: Vec<Pattern>,
     methods: Vec<String>,
-    /// In lower case.
+    /// The allowed request headers, in lower case.
     headers: Vec<Pattern>,
-    /// What is answered whenever the rule fits.
-    answers: Vec<(HeaderName, HeaderValue)>,
+    /// The headers that are added to every response for which the rule matches.
+    response_headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// A text in which one `*` can stand for any characters.
+/// A pattern with at most one `*`, which matches any characters.
 #[derive(Debug, PartialEq, Eq)]
 struct Pattern {
     start: String,
@@ -63,39 +63,39 @@ struct Pattern {
     end: Option<String>,
 }
 
-/// A request of a page, as far as rules are concerned.
+/// The properties of a cross-origin request that rules match on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PageRequest {
+pub(crate) struct CorsRequest {
     origin: String,
-    /// The method that the browser asks about, or else that of the request.
+    /// `Access-Control-Request-Method` if it is present, and otherwise the method of the request.
     pub(crate) method: String,
-    /// The headers that the browser asks about, in lower case.
+    /// The names in `Access-Control-Request-Headers`, in lower case.
     headers: Vec<String>,
 }
 
 impl Rules {
-    /// Reads a document, and refuses what S3 refuses. Also returns the document as it is to be kept.
-    pub(crate) fn parse(document: &[u8]) -> Result<(Rules, String), Fault> {
+    /// Parses a configuration and validates it as S3 does. Also returns the canonical document to store.
+    pub(crate) fn parse(document: &[u8]) -> Result<(Rules, String), S3Error> {
         let configuration = xml::read(document, &CONFIGURATION)?;
         if configuration.children("CORSRule").count() > RULES_MAX {
             let text = format!("The number of CORS rules should not exceed allowed limit of {RULES_MAX} rules.");
-            return Err(Fault::with(Code::InvalidRequest, text));
+            return Err(S3Error::with(Code::InvalidRequest, text));
         }
         let rules = configuration.children("CORSRule").map(Rule::new);
         let rules = Rules(rules.collect::<Result<_, _>>()?);
         Ok((rules, configuration.to_document()))
     }
 
-    /// The headers that let a page have the answer; nothing where no rule fits.
-    pub(crate) fn allow(&self, request: &PageRequest) -> Option<HeaderMap> {
-        let mut rules = self.0.iter().filter(|_| request.headers.len() <= ASKED_MAX);
+    /// The CORS response headers of the first matching rule; `None` if no rule matches.
+    pub(crate) fn allow(&self, request: &CorsRequest) -> Option<HeaderMap> {
+        let mut rules = self.0.iter().filter(|_| request.headers.len() <= REQUESTED_HEADERS_MAX);
         rules.find_map(|rule| rule.allow(request))
     }
 }
 
 impl Rule {
-    fn new(rule: &Element) -> Result<Rule, Fault> {
-        let invalid = |text: String| Fault::with(Code::InvalidRequest, text);
+    fn new(rule: &Element) -> Result<Rule, S3Error> {
+        let invalid = |text: String| S3Error::with(Code::InvalidRequest, text);
         let list = |name| rule.texts(name).map(str::to_owned).collect::<Vec<String>>();
         let (headers, exposed, methods) = (list("AllowedHeader"), list("ExposeHeader"), list("AllowedMethod"));
         if let Some(method) = methods.iter().find(|name| !METHODS.contains(&name.as_str())) {
@@ -107,7 +107,7 @@ impl Rule {
                 let many = || format!("{element} \"{text}\" can not have more than one wildcard.");
                 Pattern::parse(text).ok_or_else(|| invalid(many()))
             };
-            texts.iter().map(pattern).collect::<Result<Vec<Pattern>, Fault>>()
+            texts.iter().map(pattern).collect::<Result<Vec<Pattern>, S3Error>>()
         };
         if let Some(name) = exposed.iter().find(|name| name.contains('*')) {
             let text = "contains wildcard. We currently do not support wildcard for ExposeHeader.";
@@ -122,9 +122,9 @@ impl Rule {
         if age.is_some_and(|seconds| seconds < 0) {
             return Err(invalid("MaxAgeSeconds must not be negative.".to_owned()));
         }
-        let mut answers = vec![(ACCESS_CONTROL_ALLOW_METHODS, methods.join(", "))];
-        answers.extend((!exposed.is_empty()).then(|| (ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "))));
-        answers.extend(age.map(|seconds| (ACCESS_CONTROL_MAX_AGE, seconds.to_string())));
+        let mut response_headers = vec![(ACCESS_CONTROL_ALLOW_METHODS, methods.join(", "))];
+        response_headers.extend((!exposed.is_empty()).then(|| (ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "))));
+        response_headers.extend(age.map(|seconds| (ACCESS_CONTROL_MAX_AGE, seconds.to_string())));
         let value = |(name, text): (HeaderName, String)| {
             let wrong = || invalid(format!("\"{text}\" is not a valid HTTP header value."));
             Ok((name, HeaderValue::from_str(&text).map_err(|_| wrong())?))
@@ -136,40 +136,43 @@ impl Rule {
                 "AllowedHeader",
                 &headers.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>(),
             )?,
-            answers: answers.into_iter().map(value).collect::<Result<_, Fault>>()?,
+            response_headers: response_headers
+                .into_iter()
+                .map(value)
+                .collect::<Result<_, S3Error>>()?,
         })
     }
 
-    fn allow(&self, request: &PageRequest) -> Option<HeaderMap> {
-        let named = |header: &String| self.headers.iter().any(|pattern| pattern.fits(header));
-        let fits = self.methods.contains(&request.method) && request.headers.iter().all(named);
+    fn allow(&self, request: &CorsRequest) -> Option<HeaderMap> {
+        let named = |header: &String| self.headers.iter().any(|pattern| pattern.matches(header));
+        let matches = self.methods.contains(&request.method) && request.headers.iter().all(named);
         let mut origins = self
             .origins
             .iter()
-            .filter(|pattern| fits && pattern.fits(&request.origin));
+            .filter(|pattern| matches && pattern.matches(&request.origin));
         let first = origins.next()?;
-        let mut answer: HeaderMap = self.answers.iter().cloned().collect();
-        // A site that is named may send cookies; one among all may not, says the standard.
-        if first.is_anything() && origins.all(Pattern::is_anything) {
-            answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        let mut response: HeaderMap = self.response_headers.iter().cloned().collect();
+        // The standard allows credentials only with an explicit origin, not with `*`.
+        if first.is_wildcard() && origins.all(Pattern::is_wildcard) {
+            response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
         } else {
-            answer.insert(
+            response.insert(
                 ACCESS_CONTROL_ALLOW_ORIGIN,
                 HeaderValue::from_str(&request.origin).ok()?,
             );
-            answer.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+            response.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
         if !request.headers.is_empty() {
             let headers = HeaderValue::from_str(&request.headers.join(", ")).ok()?;
-            answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, headers);
+            response.insert(ACCESS_CONTROL_ALLOW_HEADERS, headers);
         }
-        answer.insert(VARY, HeaderValue::from_static(DEPENDS_ON));
-        Some(answer)
+        response.insert(VARY, HeaderValue::from_static(VARY_HEADERS));
+        Some(response)
     }
 }
 
 impl Pattern {
-    /// Nothing if there are two `*`.
+    /// Returns `None` if the text has more than one `*`.
     fn parse(text: &str) -> Option<Pattern> {
         let (start, end) = match text.split_once('*') {
             Some((start, end)) => (start, Some(end.to_owned())),
@@ -186,7 +189,7 @@ impl Pattern {
             .then_some(pattern)
     }
 
-    fn fits(&self, text: &str) -> bool {
+    fn matches(&self, text: &str) -> bool {
         match (text.strip_prefix(&self.start), &self.end) {
             (Some(rest), Some(end)) => rest.ends_with(end),
             (Some(rest), None) => rest.is_empty(),
@@ -194,18 +197,18 @@ impl Pattern {
         }
     }
 
-    fn is_anything(&self) -> bool {
+    fn is_wildcard(&self) -> bool {
         self.start.is_empty() && self.end.as_ref().is_some_and(String::is_empty)
     }
 }
 
-impl PageRequest {
-    /// What a request says of the page that sends it; nothing if no page does.
-    pub(crate) fn of(method: &Method, headers: &HeaderMap) -> Option<PageRequest> {
+impl CorsRequest {
+    /// Extracts the CORS properties of a request; `None` if it has no `Origin` header.
+    pub(crate) fn of(method: &Method, headers: &HeaderMap) -> Option<CorsRequest> {
         let text = |name: HeaderName| headers.get(name)?.to_str().ok();
         let origin = text(ORIGIN)?.to_owned();
         let names = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default().split(',');
-        Some(PageRequest {
+        Some(CorsRequest {
             origin,
             method: text(ACCESS_CONTROL_REQUEST_METHOD)
                 .unwrap_or(method.as_str())
@@ -236,20 +239,20 @@ mod tests {
         )
     }
 
-    fn request(origin: &str, method: &str, headers: &[&str]) -> PageRequest {
-        PageRequest {
+    fn request(origin: &str, method: &str, headers: &[&str]) -> CorsRequest {
+        CorsRequest {
             origin: origin.to_owned(),
             method: method.to_owned(),
             headers: headers.iter().map(|&name| name.to_owned()).collect(),
         }
     }
 
-    fn header(answer: &Option<HeaderMap>, name: HeaderName) -> Option<&str> {
-        answer.as_ref()?.get(name)?.to_str().ok()
+    fn header(response: &Option<HeaderMap>, name: HeaderName) -> Option<&str> {
+        response.as_ref()?.get(name)?.to_str().ok()
     }
 
     #[test]
-    fn one_star_stands_for_any_characters() {
+    fn wildcard_in_an_origin_matches_any_characters() {
         let cases = [
             ("*suffix", "foo.suffix", true),
             ("*suffix", "foo.suffix.get", false),
@@ -262,14 +265,14 @@ mod tests {
             ("https://a.example", "https://a.example", true),
             ("https://a.example", "https://a.example:1", false),
         ];
-        for (pattern, origin, fits) in cases {
-            let answer = rules(&rule(pattern, "GET", "")).allow(&request(origin, "GET", &[]));
-            assert_eq!(answer.is_some(), fits, "{pattern} {origin}");
+        for (pattern, origin, matches) in cases {
+            let response = rules(&rule(pattern, "GET", "")).allow(&request(origin, "GET", &[]));
+            assert_eq!(response.is_some(), matches, "{pattern} {origin}");
         }
     }
 
     #[test]
-    fn the_first_rule_that_fits_decides() {
+    fn first_matching_rule_determines_the_headers() {
         let more =
             "<AllowedHeader>X-Amz-*</AllowedHeader><MaxAgeSeconds>7</MaxAgeSeconds><ExposeHeader>ETag</ExposeHeader>";
         let rules = rules(&(rule("https://a", "PUT", more) + &rule("*", "PUT", "") + &rule("*", "GET", "")));
@@ -282,21 +285,21 @@ mod tests {
         );
         assert_eq!(header(&named, ACCESS_CONTROL_MAX_AGE), Some("7"));
         assert_eq!(header(&named, ACCESS_CONTROL_EXPOSE_HEADERS), Some("ETag"));
-        let anybody = rules.allow(&request("https://b", "PUT", &[]));
-        assert_eq!(header(&anybody, ACCESS_CONTROL_ALLOW_ORIGIN), Some("*"));
-        assert_eq!(header(&anybody, ACCESS_CONTROL_ALLOW_CREDENTIALS), None);
-        assert_eq!(header(&anybody, VARY), Some(DEPENDS_ON));
+        let wildcard = rules.allow(&request("https://b", "PUT", &[]));
+        assert_eq!(header(&wildcard, ACCESS_CONTROL_ALLOW_ORIGIN), Some("*"));
+        assert_eq!(header(&wildcard, ACCESS_CONTROL_ALLOW_CREDENTIALS), None);
+        assert_eq!(header(&wildcard, VARY), Some(VARY_HEADERS));
         assert_eq!(rules.allow(&request("https://a", "PUT", &["content-type"])), None);
         assert_eq!(rules.allow(&request("https://a", "HEAD", &[])), None);
-        let asked = |number| rules.allow(&request("https://a", "PUT", &vec!["x-amz-date"; number]));
-        assert!(asked(ASKED_MAX).is_some() && asked(ASKED_MAX + 1).is_none());
+        let requested = |number| rules.allow(&request("https://a", "PUT", &vec!["x-amz-date"; number]));
+        assert!(requested(REQUESTED_HEADERS_MAX).is_some() && requested(REQUESTED_HEADERS_MAX + 1).is_none());
     }
 
     #[test]
-    fn what_s3_refuses_is_refused_with_its_words() {
-        let refused = |rules: &str| {
-            let fault = Rules::parse(document(rules).as_bytes()).unwrap_err();
-            (fault.code, fault.message.into_owned())
+    fn invalid_rules_are_rejected_with_the_messages_of_s3() {
+        let rejected = |rules: &str| {
+            let error = Rules::parse(document(rules).as_bytes()).unwrap_err();
+            (error.code, error.message.into_owned())
         };
         let cases = [
             (rule("*", "PATCH", ""), "Unsupported method is PATCH"),
@@ -313,7 +316,7 @@ mod tests {
             (rule("*", "GET", "<MaxAgeSeconds>-1</MaxAgeSeconds>"), "negative"),
         ];
         for (rules, words) in cases {
-            let (code, message) = refused(&rules);
+            let (code, message) = rejected(&rules);
             assert_eq!(code, Code::InvalidRequest, "{message}");
             assert!(message.contains(words), "{message}");
         }
@@ -322,19 +325,19 @@ mod tests {
             "<CORSRule/>",
             "<CORSRule><AllowedMethod>GET</AllowedMethod></CORSRule>",
         ] {
-            assert_eq!(refused(rules).0, Code::MalformedXML, "{rules}");
+            assert_eq!(rejected(rules).0, Code::MalformedXML, "{rules}");
         }
     }
 
     #[test]
-    fn the_document_that_is_kept_says_the_same() {
+    fn stored_document_parses_to_the_same_rules() {
         let more = "<ID> a&lt;b </ID><AllowedHeader>x-AMZ-a</AllowedHeader><MaxAgeSeconds>0</MaxAgeSeconds>";
-        let (rules, kept) = Rules::parse(document(&rule("", "GET", more)).as_bytes()).unwrap();
-        let (again, same) = Rules::parse(kept.as_bytes()).unwrap();
-        assert_eq!((again, &same), (rules, &kept));
+        let (rules, stored) = Rules::parse(document(&rule("", "GET", more)).as_bytes()).unwrap();
+        let (again, same) = Rules::parse(stored.as_bytes()).unwrap();
+        assert_eq!((again, &same), (rules, &stored));
         assert!(
-            kept.contains("<AllowedHeader>x-AMZ-a</AllowedHeader>") && kept.contains("<ID> a&lt;b </ID>"),
-            "{kept}"
+            stored.contains("<AllowedHeader>x-AMZ-a</AllowedHeader>") && stored.contains("<ID> a&lt;b </ID>"),
+            "{stored}"
         );
     }
 }

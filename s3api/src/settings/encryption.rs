@@ -1,18 +1,18 @@
-//! How objects are encrypted whose writers do not say it: the document of a bucket, or a setting of the server.
+//! Default encryption, which applies to writes that specify none. It is configured per bucket or for the server.
 
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize as Stored, Serialize as Store};
+use serde::{Deserialize, Serialize};
 
 use crate::encryption::{DEFAULT_KEY, Method};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{boolean, choice, group, token};
 use crate::http::xml::{self, Schema, document, escape};
 
-/// The longest document.
+/// The maximum size of an encryption configuration.
 pub(crate) const DOCUMENT_MAX_BYTES: u64 = 16 << 10;
-/// The longest name of a key, an ARN included.
+/// The maximum length of a key ID, which may be an ARN.
 pub(crate) const KEY_ID_MAX_BYTES: usize = 2048;
 
 const CONFIGURATION: Schema = group("ServerSideEncryptionConfiguration", &[RULE.required()]);
@@ -34,28 +34,28 @@ const RULE: Schema = group(
     ],
 );
 
-/// The defaults of a bucket or of a server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Store, Stored)]
+/// The default encryption of a bucket or a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Defaults {
-    /// `AES256` or `aws:kms`; none if objects stay as they are.
+    /// `AES256` or `aws:kms`; `None` if objects are not encrypted by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     algorithm: Option<String>,
-    /// The key for `aws:kms`, as it was named; none for the default one.
+    /// The key ID for `aws:kms`, as it was given; `None` for the default key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(default)]
     bucket_key: bool,
-    /// Whether nobody may write objects under keys of their own.
+    /// Whether writes with SSE-C are rejected.
     #[serde(default)]
     blocks_customer_keys: bool,
 }
 
-/// A text names no defaults.
+/// The error for text that is not a valid default encryption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected AES256, aws:kms or aws:kms:KEY_NAME")]
 pub struct InvalidDefaults;
 
-/// `AES256`, `aws:kms` or `aws:kms:NAME`.
+/// Parses `AES256`, `aws:kms` or `aws:kms:NAME`.
 impl FromStr for Defaults {
     type Err = InvalidDefaults;
 
@@ -88,17 +88,17 @@ impl fmt::Display for Defaults {
 }
 
 impl Defaults {
-    /// The defaults that are kept for a bucket.
-    pub(crate) fn kept(text: &str) -> Option<Defaults> {
+    /// Parses the stored form of a bucket's defaults.
+    pub(crate) fn from_stored(text: &str) -> Option<Defaults> {
         serde_json::from_str(text).ok()
     }
 
-    /// The text that is kept.
+    /// The stored form, which is JSON.
     pub(crate) fn to_text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// How an object is encrypted whose writer does not say it.
+    /// The encryption method for a write that specifies none.
     pub(crate) fn method(&self) -> Option<Method> {
         Some(match self.algorithm.as_deref()? {
             "aws:kms" => Method::Named {
@@ -110,13 +110,13 @@ impl Defaults {
         })
     }
 
-    /// Whether nobody may write objects under keys of their own.
+    /// Whether writes with SSE-C are rejected.
     pub(crate) fn blocks_customer_keys(&self) -> bool {
         self.blocks_customer_keys
     }
 
-    /// Reads a document, and refuses what S3 refuses.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Defaults, Fault> {
+    /// Parses an XML configuration and validates it as S3 does.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Defaults, S3Error> {
         let configuration = xml::read(bytes, &CONFIGURATION)?;
         let rule = configuration.child("Rule").ok_or(Code::MalformedXML)?;
         let by_default = |name| rule.child("ApplyServerSideEncryptionByDefault")?.text(name);
@@ -126,10 +126,10 @@ impl Defaults {
         let blocked: Vec<&str> = blocked.flat_map(|types| types.texts("EncryptionType")).collect();
         let malformed = |cause: &str| xml::malformed("ServerSideEncryptionConfiguration/Rule", cause);
         match algorithm {
-            Some("aws:kms:dsse") => return Err(Fault::not_implemented("Dual-layer encryption (aws:kms:dsse)")),
+            Some("aws:kms:dsse") => return Err(S3Error::not_implemented("Dual-layer encryption (aws:kms:dsse)")),
             Some("AES256") if key.is_some() => {
                 let text = "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms";
-                return Err(Fault::with(Code::InvalidArgument, text));
+                return Err(S3Error::with(Code::InvalidArgument, text));
             }
             None if key.is_some() || blocked.is_empty() => {
                 return Err(malformed(
@@ -151,7 +151,7 @@ impl Defaults {
         })
     }
 
-    /// The document that tells the defaults.
+    /// The XML document that GetBucketEncryption returns.
     pub(crate) fn document(&self) -> String {
         let element = |name: &str, text: &str| format!("<{name}>{}</{name}>", escape(text));
         let key = self.key.as_deref().map(|key| element("KMSMasterKeyID", key));
@@ -178,7 +178,7 @@ mod tests {
 
     fn parse(rule: &str) -> Result<Defaults, Code> {
         let text = format!("<ServerSideEncryptionConfiguration>{rule}</ServerSideEncryptionConfiguration>");
-        Defaults::parse(text.as_bytes()).map_err(|fault| fault.code)
+        Defaults::parse(text.as_bytes()).map_err(|error| error.code)
     }
 
     fn by_default(content: &str) -> String {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_comes_back_as_it_was_set() {
+    fn defaults_round_trip_through_storage_and_xml() {
         let algorithm = "<SSEAlgorithm>aws:kms</SSEAlgorithm>";
         let sent = [
             by_default("<SSEAlgorithm>AES256</SSEAlgorithm>"),
@@ -197,14 +197,14 @@ mod tests {
         ];
         for rule in sent {
             let defaults = parse(&rule).unwrap();
-            assert_eq!(Defaults::kept(&defaults.to_text()), Some(defaults.clone()));
+            assert_eq!(Defaults::from_stored(&defaults.to_text()), Some(defaults.clone()));
             assert_eq!(Defaults::parse(defaults.document().as_bytes()), Ok(defaults), "{rule}");
         }
     }
 
     #[test]
-    fn what_s3_refuses_is_refused() {
-        let refused = [
+    fn invalid_documents_are_rejected_with_the_codes_of_s3() {
+        let rejected = [
             ("", Code::MalformedXML),
             ("<Rule></Rule>", Code::MalformedXML),
             (&by_default("<SSEAlgorithm>AES128</SSEAlgorithm>"), Code::MalformedXML),
@@ -218,13 +218,13 @@ mod tests {
                 Code::NotImplemented,
             ),
         ];
-        for (rule, code) in refused {
+        for (rule, code) in rejected {
             assert_eq!(parse(rule), Err(code), "{rule}");
         }
     }
 
     #[test]
-    fn a_setting_is_a_word_or_names_a_key() {
+    fn server_setting_parses_an_algorithm_and_an_optional_key() {
         let method = |text: &str| text.parse::<Defaults>().map(|defaults| defaults.method().unwrap());
         assert_eq!(method("AES256"), Ok(Method::Cluster));
         for (text, key) in [("aws:kms", DEFAULT_KEY), ("aws:kms:photos", "photos")] {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::website::Website;
 use super::{Setting, Settings, SettingsChange};
 use crate::access::acl::{ACL, Acl};
-use crate::access::{Block, PolicyRule};
+use crate::access::{PolicyRule, PublicAccessBlock};
 use crate::bucket::{Access, BucketInfo, EVERYONE};
 use crate::object::Metadata;
 
@@ -64,7 +64,7 @@ pub fn public_through(bucket: &BucketInfo, settings: &Settings) -> Vec<PublicThr
 
 /// Whether the bucket has a website that serves objects, as opposed to one that redirects all requests.
 fn serves_website(settings: &Settings) -> bool {
-    let is_redirect = |document: &str| matches!(Website::read(document), Ok(Website::Elsewhere(_)));
+    let is_redirect = |document: &str| matches!(Website::read(document), Ok(Website::RedirectAll(_)));
     let website = settings.get(Setting::Website);
     website.is_some_and(|document| !is_redirect(document))
 }
@@ -87,7 +87,7 @@ pub fn rejects_public_policies(bucket: &BucketInfo, settings: &Settings) -> bool
 /// Whether public ACLs of the bucket and its objects take effect.
 pub fn honors_public_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
     let rules = settings.rules(bucket);
-    rules.uses_lists() && !rules.block.ignore_acls
+    rules.acls_enabled() && !rules.block.ignore_acls
 }
 
 /// Whether the ACL of an object grants access to anonymous users or to every access key.
@@ -98,5 +98,8 @@ pub fn has_public_acl(metadata: &Metadata) -> bool {
 
 /// The change that turns all four settings of the public access block on, or removes the block.
 pub fn block_public_access(blocks: bool) -> SettingsChange {
-    SettingsChange::from([(Setting::PublicAccessBlock, blocks.then(|| Block::ALL.to_text()))])
+    SettingsChange::from([(
+        Setting::PublicAccessBlock,
+        blocks.then(|| PublicAccessBlock::ALL.to_text()),
+    )])
 }

@@ -1,8 +1,8 @@
-//! What the owner of a bucket has set for it: one document for each [`Setting`].
+//! Bucket settings: one document for each [`Setting`].
 //!
-//! A store keeps the documents as texts and knows nothing of what they say. All of a bucket's settings are changed and read
-//! as one, so that no request is judged by halves of two changes. A document is parsed when it is set, and refused then; who
-//! judges requests by it parses it once for each change.
+//! A store keeps the documents as opaque text. All settings of a bucket are changed and read atomically, so a request
+//! never sees part of a change. A document is validated when it is set. Its parsed form is cached, so that it is parsed
+//! once per change instead of once per request.
 
 pub mod access;
 pub mod consistency;
@@ -29,36 +29,36 @@ use consistency::Consistency;
 use lifecycle::Lifecycle;
 use versioning::{ObjectLock, Versioning};
 
-/// All documents of a bucket together, in bytes.
+/// The maximum total size of a bucket's documents and their names.
 pub const SETTINGS_MAX_BYTES: usize = 384 << 10;
 
-/// What can be set for a bucket.
+/// A kind of bucket setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Setting {
-    /// A policy, in JSON as it was sent.
+    /// The bucket policy, in JSON as it was received.
     Policy,
-    /// Whether policies and access control lists may make anything public.
+    /// The public access block, which restricts public policies and ACLs.
     PublicAccessBlock,
-    /// Whether access control lists count.
+    /// The object ownership, which determines whether ACLs apply.
     Ownership,
-    /// The access control list of the bucket itself.
+    /// The ACL of the bucket.
     Acl,
-    /// Which pages of other sites may use the bucket from a browser.
+    /// The CORS rules.
     Cors,
-    /// How the bucket is served as a website.
+    /// The website configuration.
     Website,
-    /// Tags of the bucket.
+    /// The tags of the bucket.
     Tagging,
-    /// When objects and uploads end by themselves.
+    /// The lifecycle rules.
     Lifecycle,
-    /// How objects are encrypted that do not say it.
+    /// The default encryption.
     Encryption,
-    /// Who is told of changes.
+    /// The event notification rules.
     Notification,
-    /// How much the bucket may hold.
+    /// The quota.
     Quota,
-    /// Which access keys the policy means that it calls by their names.
+    /// The access keys that the key names in the policy resolve to.
     PolicyKeys,
     /// The versioning state.
     Versioning,
@@ -70,16 +70,16 @@ pub enum Setting {
     ContentAddressing,
 }
 
-/// The settings of a bucket, as they were at one moment.
+/// A snapshot of the settings of a bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub struct Settings {
-    /// By name. Documents of a later version are kept, though nobody here knows what they mean.
+    /// The documents, by setting name. Unknown settings from a later release are preserved.
     documents: BTreeMap<String, String>,
     parsed: Parsed,
 }
 
-/// Settings as they are written down.
+/// The serialised form of [`Settings`].
 #[derive(Serialize, Deserialize)]
 struct Stored {
     documents: BTreeMap<String, String>,
@@ -98,7 +98,7 @@ impl From<Settings> for Stored {
     }
 }
 
-/// Settings that are to change together: what each becomes, or nothing where it is to be removed.
+/// An atomic change of settings: the new document of each, or `None` to remove it.
 pub type SettingsChange = BTreeMap<Setting, Option<String>>;
 
 impl Setting {
@@ -118,7 +118,7 @@ impl Setting {
         Setting::PolicyKeys,
     ];
 
-    /// Its name where it is stored and shown.
+    /// The name under which the setting is stored and displayed.
     pub fn name(self) -> &'static str {
         match self {
             Setting::Policy => "policy",
@@ -147,17 +147,17 @@ impl Settings {
         self.documents.get(setting.name()).map(String::as_str)
     }
 
-    /// The names of what is set.
+    /// The names of the settings that are set.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.documents.keys().map(String::as_str)
     }
 
-    /// Who may do what in the bucket whose settings these are.
+    /// The access rules. `bucket` must be the bucket that these settings belong to.
     pub(crate) fn rules(&self, bucket: &BucketInfo) -> &Rules {
         self.parsed.rules.get_or_init(|| Rules::of(self, bucket))
     }
 
-    /// When objects end by themselves, if this version understands the rules.
+    /// The lifecycle rules, if they are set and this release can parse them.
     pub(crate) fn lifecycle(&self) -> Option<&Lifecycle> {
         let parse = || Lifecycle::parse(self.get(Setting::Lifecycle)?);
         self.parsed.lifecycle.get_or_init(parse).as_ref()
@@ -168,7 +168,7 @@ impl Settings {
         self.documents.is_empty()
     }
 
-    /// The settings after a change; nothing if they would be longer than [`SETTINGS_MAX_BYTES`].
+    /// The settings after a change; `None` if they would exceed [`SETTINGS_MAX_BYTES`].
     pub fn changed(&self, change: &SettingsChange) -> Option<Settings> {
         let mut documents = self.documents.clone();
         for (setting, document) in change {
@@ -183,7 +183,7 @@ impl Settings {
     }
 }
 
-/// The rules of a bucket, kept beside the documents that they were read from.
+/// A cache of the parsed documents.
 #[derive(Debug, Default)]
 struct Parsed {
     rules: OnceLock<Rules>,
@@ -193,14 +193,14 @@ struct Parsed {
     consistency: OnceLock<Consistency>,
 }
 
-/// A copy may be changed, so it begins without.
+/// A clone starts with an empty cache, because its documents may be changed.
 impl Clone for Parsed {
     fn clone(&self) -> Parsed {
         Parsed::default()
     }
 }
 
-/// The documents alone say whether settings are the same.
+/// The cache does not affect the equality of settings.
 impl PartialEq for Parsed {
     fn eq(&self, _: &Parsed) -> bool {
         true
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_leaves_the_other_settings_also_those_of_a_later_version() {
+    fn change_preserves_other_settings_including_unknown_ones() {
         let stored = r#"{"documents":{"cors":"<a/>","mood":"good","policy":"{}"}}"#;
         let settings: Settings = serde_json::from_str(stored).unwrap();
         let change = SettingsChange::from([(Setting::Policy, None), (Setting::Website, Some("<w/>".to_owned()))]);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_have_names_of_their_own_and_a_limit() {
+    fn settings_have_unique_names_and_a_total_size_limit() {
         let names: std::collections::BTreeSet<&str> = Setting::ALL.iter().map(|setting| setting.name()).collect();
         assert_eq!(names.len(), Setting::ALL.len());
         let long = "x".repeat(SETTINGS_MAX_BYTES - "cors".len());

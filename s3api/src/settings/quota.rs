@@ -1,36 +1,39 @@
-//! How much a bucket may hold, as the operator set it.
+//! Bucket quotas, which operators set.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Setting, Settings, SettingsChange};
-use crate::error::Exceeded;
+use crate::error::ExceededQuota;
 
-/// What a bucket holds, or may hold.
+/// The usage of a bucket, or an increase of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Held {
-    /// Objects.
+pub struct Usage {
+    /// The number of objects.
     pub objects: u64,
-    /// Their bytes.
+    /// The total size of the objects, in bytes.
     pub bytes: u64,
 }
 
-/// The most that a bucket may hold. What is not said has no limit.
+#[doc(hidden)]
+pub use Usage as Held;
+
+/// The limits on the usage of a bucket. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Quota {
-    /// Objects.
+    /// The maximum number of objects.
     #[serde(default)]
     pub objects: Option<u64>,
-    /// Their bytes.
+    /// The maximum total size of the objects, in bytes.
     #[serde(default)]
     pub bytes: Option<u64>,
 }
 
-impl Held {
-    /// Both.
+impl Usage {
+    /// The saturating sum of two usages.
     #[must_use]
-    pub fn plus(self, other: Held) -> Held {
-        Held {
+    pub fn plus(self, other: Usage) -> Usage {
+        Usage {
             objects: self.objects.saturating_add(other.objects),
             bytes: self.bytes.saturating_add(other.bytes),
         }
@@ -38,7 +41,8 @@ impl Held {
 }
 
 impl Quota {
-    /// The quota of the bucket whose settings these are. One that cannot be read, for a later version wrote it, is none.
+    /// Reads the quota from a bucket's settings. A quota from a later release that cannot be parsed counts as
+    /// unlimited.
     pub fn of(settings: &Settings) -> Quota {
         let document = settings.get(Setting::Quota);
         document
@@ -46,7 +50,7 @@ impl Quota {
             .unwrap_or_default()
     }
 
-    /// Is there no limit?
+    /// Whether there is no limit.
     pub fn is_none(&self) -> bool {
         *self == Quota::default()
     }
@@ -57,14 +61,15 @@ impl Quota {
         SettingsChange::from([(Setting::Quota, document)])
     }
 
-    /// May a bucket that holds so much take `more`? What makes it no fuller it always may, also above its quota.
-    pub fn admits(&self, held: Held, more: Held) -> Result<(), Exceeded> {
+    /// Checks that a bucket with the usage `held` may grow by `more`. A limit applies only if its quantity grows, so a
+    /// write that adds nothing is allowed even above the quota.
+    pub fn admits(&self, held: Usage, more: Usage) -> Result<(), ExceededQuota> {
         let after = held.plus(more);
-        let is_over = |more: u64, after: u64, most: Option<u64>| most.filter(|most| more > 0 && after > *most);
-        if let Some(most) = is_over(more.objects, after.objects, self.objects) {
-            return Err(Exceeded::Objects(most));
+        let is_over = |more: u64, after: u64, limit: Option<u64>| limit.filter(|limit| more > 0 && after > *limit);
+        if let Some(limit) = is_over(more.objects, after.objects, self.objects) {
+            return Err(ExceededQuota::Objects(limit));
         }
-        is_over(more.bytes, after.bytes, self.bytes).map_or(Ok(()), |most| Err(Exceeded::Bytes(most)))
+        is_over(more.bytes, after.bytes, self.bytes).map_or(Ok(()), |limit| Err(ExceededQuota::Bytes(limit)))
     }
 }
 
@@ -72,26 +77,26 @@ impl Quota {
 mod tests {
     use super::*;
 
-    fn held(objects: u64, bytes: u64) -> Held {
-        Held { objects, bytes }
+    fn held(objects: u64, bytes: u64) -> Usage {
+        Usage { objects, bytes }
     }
 
     #[test]
-    fn a_full_bucket_takes_what_makes_it_no_fuller() {
+    fn quota_rejects_only_writes_that_grow_usage_beyond_a_limit() {
         let quota = Quota {
             objects: Some(3),
             bytes: Some(100),
         };
         assert_eq!(quota.admits(held(2, 90), held(1, 10)), Ok(()));
-        assert_eq!(quota.admits(held(3, 90), held(1, 0)), Err(Exceeded::Objects(3)));
-        assert_eq!(quota.admits(held(2, 90), held(1, 11)), Err(Exceeded::Bytes(100)));
-        assert_eq!(quota.admits(held(2, 90), held(0, 11)), Err(Exceeded::Bytes(100)));
+        assert_eq!(quota.admits(held(3, 90), held(1, 0)), Err(ExceededQuota::Objects(3)));
+        assert_eq!(quota.admits(held(2, 90), held(1, 11)), Err(ExceededQuota::Bytes(100)));
+        assert_eq!(quota.admits(held(2, 90), held(0, 11)), Err(ExceededQuota::Bytes(100)));
         assert_eq!(quota.admits(held(9, 900), held(0, 0)), Ok(()));
         assert_eq!(Quota::default().admits(held(9, 900), held(9, u64::MAX)), Ok(()));
     }
 
     #[test]
-    fn a_quota_is_kept_as_a_setting() {
+    fn quota_round_trips_through_settings() {
         let quota = Quota {
             objects: None,
             bytes: Some(1 << 40),

@@ -1,7 +1,7 @@
 //! The versioning state and the Object Lock configuration of a bucket.
 
 use crate::error::StoreError;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{choice, group, int, opaque};
 use crate::http::xml::{self, Element, Schema, Writer};
 use crate::object::Timestamp;
@@ -92,11 +92,11 @@ impl Versioning {
     }
 
     /// Parses a request body or a stored document. A document without a status is [`Versioning::Unversioned`].
-    pub(crate) fn parse(document: &[u8]) -> Result<Versioning, Fault> {
+    pub(crate) fn parse(document: &[u8]) -> Result<Versioning, S3Error> {
         let configuration = xml::read(document, &VERSIONING)?;
         if [configuration.text("MfaDelete"), configuration.text("MFADelete")].contains(&Some("Enabled")) {
             let text = "MFA delete is not implemented. Use Object Lock or a bucket policy to protect versions.";
-            return Err(Fault::with(Code::NotImplemented, text));
+            return Err(S3Error::with(Code::NotImplemented, text));
         }
         Ok(match configuration.text("Status") {
             None => Versioning::Unversioned,
@@ -126,7 +126,7 @@ impl ObjectLock {
     }
 
     /// Parses a request body or a stored document.
-    pub(crate) fn parse(document: &[u8]) -> Result<ObjectLock, Fault> {
+    pub(crate) fn parse(document: &[u8]) -> Result<ObjectLock, S3Error> {
         let configuration = xml::read(document, &OBJECT_LOCK)?;
         let retention = configuration
             .child("Rule")
@@ -156,16 +156,16 @@ impl DefaultRetention {
         }
     }
 
-    fn parse(element: &Element) -> Result<DefaultRetention, Fault> {
+    fn parse(element: &Element) -> Result<DefaultRetention, S3Error> {
         if element.has("DefaultEventHold") {
-            return Err(Fault::not_implemented("An event hold"));
+            return Err(S3Error::not_implemented("An event hold"));
         }
         let malformed = |cause| xml::malformed("ObjectLockConfiguration/Rule/DefaultRetention", cause);
         let count = |unit: &str, count: i64, max: u32| {
             let valid = u32::try_from(count).ok().filter(|count| (1..=max).contains(count));
             valid.ok_or_else(|| {
                 let text = format!("Default retention period must be a positive integer value of at most {max}.");
-                Fault::argument(unit, &count.to_string(), text)
+                S3Error::argument(unit, &count.to_string(), text)
             })
         };
         let period = match (element.integer("Days"), element.integer("Years")) {
@@ -212,7 +212,7 @@ impl Settings {
             // Callers other than the S3 server build the document themselves, possibly with a period that is out of range.
             if self.get(Setting::ObjectLock) != Some(document) {
                 ObjectLock::parse(document.as_bytes())
-                    .map_err(|fault| StoreError::InvalidRequest(fault.message.into()))?;
+                    .map_err(|error| StoreError::InvalidRequest(error.message.into()))?;
             }
         }
         match (self.object_lock(), next.object_lock(), next.versioning()) {

@@ -1,14 +1,14 @@
-//! The website configuration of a bucket: AWS's document, checked and made ready for use.
+//! Parses and validates a bucket's website configuration, in the XML format of AWS.
 
 use hyper::StatusCode;
 
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{group, text, token};
 use crate::http::xml::{self, Element, Schema};
 
-/// The longest document, as on AWS.
+/// The maximum size of a website configuration, as on AWS.
 pub(crate) const DOCUMENT_MAX_BYTES: u64 = 128 << 10;
-/// The most routing rules, as on AWS.
+/// The maximum number of routing rules, as on AWS.
 const RULES_MAX: usize = 50;
 
 const CONFIGURATION: Schema = group(
@@ -44,18 +44,18 @@ const REDIRECT: Schema = group(
 /// How a bucket is served as a website.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Website {
-    /// All of it is on another host.
-    Elsewhere(Place),
-    /// Its objects are pages.
-    Here(Pages),
+    /// All requests are redirected to another host.
+    RedirectAll(RedirectTarget),
+    /// The bucket's objects are served as pages.
+    Serve(Pages),
 }
 
-/// What the pages of a website are.
+/// The configuration of a website that serves objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pages {
-    /// The name of the page that stands for its folder.
+    /// The name of the index document, which is served for a directory.
     pub(crate) index: String,
-    /// The page that is shown when another cannot be.
+    /// The key of the error document.
     pub(crate) error: Option<String>,
     pub(crate) rules: Vec<Rule>,
 }
@@ -63,50 +63,50 @@ pub(crate) struct Pages {
 /// A routing rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rule {
-    /// With what the key must begin.
+    /// The required key prefix.
     pub(crate) prefix: Option<String>,
-    /// With which status the page must have failed; without it, the rule counts before the page is looked for.
+    /// The error status on which the rule applies. Without one, the rule applies before the object is read.
     pub(crate) failure: Option<u16>,
-    pub(crate) place: Place,
+    pub(crate) place: RedirectTarget,
     pub(crate) key: NewKey,
-    /// A redirect; or `200` and `404`, which show the page in place of the one that was asked for.
+    /// A redirect status, or `200` or `404` to serve the page at the new key without a redirect.
     pub(crate) status: StatusCode,
 }
 
-/// Where a redirect leads.
+/// The host and protocol of a redirect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// The host of the request, if there is none.
+pub(crate) struct RedirectTarget {
+    /// `None` keeps the host of the request.
     pub(crate) host: Option<String>,
-    /// The protocol of the request, if there is none.
+    /// `None` keeps the protocol of the request.
     pub(crate) protocol: Option<String>,
 }
 
-/// What becomes of the key.
+/// How a routing rule rewrites the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NewKey {
-    /// It stays.
+    /// The key is unchanged.
     Same,
-    /// It is this one.
+    /// The entire key is replaced.
     Whole(String),
-    /// It begins with this where it began with the prefix of the rule.
+    /// The prefix that the rule matched is replaced.
     Prefix(String),
 }
 
 impl Website {
-    /// Reads a document as it was kept.
-    pub(crate) fn read(document: &str) -> Result<Website, Fault> {
+    /// Parses a stored document.
+    pub(crate) fn read(document: &str) -> Result<Website, S3Error> {
         Website::of(&xml::read(document.as_bytes(), &CONFIGURATION)?)
     }
 
     /// Validates the body of a request, and returns the document to store.
-    pub(crate) fn accept(document: &[u8]) -> Result<String, Fault> {
+    pub(crate) fn accept(document: &[u8]) -> Result<String, S3Error> {
         let configuration = xml::read(document, &CONFIGURATION)?;
         Website::of(&configuration)?;
         Ok(configuration.to_document())
     }
 
-    fn of(configuration: &Element) -> Result<Website, Fault> {
+    fn of(configuration: &Element) -> Result<Website, S3Error> {
         let rules = configuration.children("RoutingRules");
         let rules: Vec<&Element> = rules.flat_map(|rules| rules.children("RoutingRule")).collect();
         let value = |parent, name| configuration.child(parent)?.text(name).map(str::to_owned);
@@ -114,9 +114,9 @@ impl Website {
         let Some(all) = configuration.child("RedirectAllRequestsTo") else {
             let index = index.ok_or_else(|| {
                 let text = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
-                Fault::argument("IndexDocument", "null", text)
+                S3Error::argument("IndexDocument", "null", text)
             })?;
-            return Pages::of(index, error, rules).map(Website::Here);
+            return Pages::of(index, error, rules).map(Website::Serve);
         };
         if index.is_some() || error.is_some() || !rules.is_empty() {
             return Err(invalid(
@@ -126,18 +126,18 @@ impl Website {
         if all.text("HostName") == Some("") {
             return Err(invalid("Valid HostName required in RedirectAllRequestsTo"));
         }
-        place(all).map(Website::Elsewhere)
+        place(all).map(Website::RedirectAll)
     }
 }
 
 impl Pages {
-    fn of(index: String, error: Option<String>, rules: Vec<&Element>) -> Result<Pages, Fault> {
+    fn of(index: String, error: Option<String>, rules: Vec<&Element>) -> Result<Pages, S3Error> {
         if index.is_empty() || index.contains('/') {
             let text = "The IndexDocument Suffix is not well formed";
-            return Err(Fault::argument("IndexDocument", &index, text));
+            return Err(S3Error::argument("IndexDocument", &index, text));
         }
         if error.as_deref() == Some("") {
-            return Err(Fault::argument(
+            return Err(S3Error::argument(
                 "ErrorDocument",
                 "",
                 "The ErrorDocument Key is not well formed",
@@ -149,7 +149,7 @@ impl Pages {
                 rules.len()
             )));
         }
-        let rules: Result<Vec<Rule>, Fault> = rules.into_iter().map(Rule::of).collect();
+        let rules: Result<Vec<Rule>, S3Error> = rules.into_iter().map(Rule::of).collect();
         Ok(Pages {
             index,
             error,
@@ -159,7 +159,7 @@ impl Pages {
 }
 
 impl Rule {
-    fn of(rule: &Element) -> Result<Rule, Fault> {
+    fn of(rule: &Element) -> Result<Rule, S3Error> {
         let condition = |name| rule.child("Condition")?.text(name);
         let failure = condition("HttpErrorCodeReturnedEquals").map(|code| {
             let number = code.parse().ok().filter(|number| (400..600).contains(number));
@@ -184,13 +184,13 @@ impl Rule {
             key,
             status: status(redirect.text("HttpRedirectCode"))?,
         };
-        let leads_nowhere = rule.place == Place::default() && rule.key == NewKey::Same;
+        let leads_nowhere = rule.place == RedirectTarget::default() && rule.key == NewKey::Same;
         if leads_nowhere {
             let text =
                 "Redirect must contain at least one of Protocol, HostName, ReplaceKeyPrefixWith and ReplaceKeyWith";
-            return Err(Fault::with(Code::MalformedXML, text));
+            return Err(S3Error::with(Code::MalformedXML, text));
         }
-        if !rule.status.is_redirection() && rule.place != Place::default() {
+        if !rule.status.is_redirection() && rule.place != RedirectTarget::default() {
             return Err(invalid(
                 "HostName and Protocol cannot be provided with the HTTP redirect codes 200 and 404, which serve a page of this website.",
             ));
@@ -199,7 +199,7 @@ impl Rule {
     }
 }
 
-fn place(redirect: &Element) -> Result<Place, Fault> {
+fn place(redirect: &Element) -> Result<RedirectTarget, S3Error> {
     let protocol = redirect.text("Protocol").map(str::to_owned);
     if protocol
         .as_ref()
@@ -213,11 +213,11 @@ fn place(redirect: &Element) -> Result<Place, Fault> {
         .text("HostName")
         .filter(|host| !host.is_empty())
         .map(str::to_owned);
-    Ok(Place { host, protocol })
+    Ok(RedirectTarget { host, protocol })
 }
 
-/// AWS has redirects alone.
-fn status(code: Option<&str>) -> Result<StatusCode, Fault> {
+/// Parses `HttpRedirectCode`. `200` and `404` are extensions: AWS accepts only redirects.
+fn status(code: Option<&str>) -> Result<StatusCode, S3Error> {
     let Some(code) = code else {
         return Ok(StatusCode::MOVED_PERMANENTLY);
     };
@@ -232,8 +232,8 @@ fn status(code: Option<&str>) -> Result<StatusCode, Fault> {
     })
 }
 
-fn invalid(message: impl Into<String>) -> Fault {
-    Fault::with(Code::InvalidRequest, message.into())
+fn invalid(message: impl Into<String>) -> S3Error {
+    S3Error::with(Code::InvalidRequest, message.into())
 }
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
 
     fn read(content: &str) -> Result<Website, (Code, String)> {
         let document = format!("<WebsiteConfiguration>{content}</WebsiteConfiguration>");
-        Website::read(&document).map_err(|fault| (fault.code, fault.message.into_owned()))
+        Website::read(&document).map_err(|error| (error.code, error.message.into_owned()))
     }
 
     fn rule(content: &str) -> String {
@@ -256,8 +256,8 @@ mod tests {
     }
 
     #[test]
-    fn documents_are_read() {
-        let Ok(Website::Here(pages)) = with(&rule(
+    fn routing_rules_and_redirect_all_are_parsed() {
+        let Ok(Website::Serve(pages)) = with(&rule(
             "<Condition><KeyPrefixEquals>a/</KeyPrefixEquals><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>\
              </Condition><Redirect><ReplaceKeyWith>b</ReplaceKeyWith><HttpRedirectCode>302</HttpRedirectCode></Redirect>",
         )) else {
@@ -267,22 +267,22 @@ mod tests {
         let rule = Rule {
             prefix: Some("a/".to_owned()),
             failure: Some(404),
-            place: Place::default(),
+            place: RedirectTarget::default(),
             key: NewKey::Whole("b".to_owned()),
             status: StatusCode::FOUND,
         };
         assert_eq!(pages.rules, [rule]);
         let all =
             "<RedirectAllRequestsTo><HostName>example.org</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>";
-        let place = Place {
+        let place = RedirectTarget {
             host: Some("example.org".to_owned()),
             protocol: Some("https".to_owned()),
         };
-        assert_eq!(read(all), Ok(Website::Elsewhere(place)));
+        assert_eq!(read(all), Ok(Website::RedirectAll(place)));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_in_the_words_of_aws() {
+    fn invalid_configurations_are_rejected_with_the_messages_of_aws() {
         let all = "<RedirectAllRequestsTo><HostName>example.org</HostName></RedirectAllRequestsTo>";
         let redirect = |content: &str| with(&rule(&format!("<Redirect>{content}</Redirect>")));
         let to = "<Redirect><HostName>a</HostName></Redirect>";
@@ -291,7 +291,7 @@ mod tests {
             with(&rule(&format!("<Condition>{code}</Condition>{to}")))
         };
         let many = rule(to).repeat(51);
-        for (result, code, says) in [
+        for (result, code, expected) in [
             (read(""), Code::InvalidArgument, "must be provided"),
             (read(&format!("{INDEX}{all}")), Code::InvalidRequest, "in conjunction"),
             (
@@ -325,7 +325,7 @@ mod tests {
             (on("302"), Code::InvalidRequest, "(302) is not valid"),
         ] {
             let (found, message) = result.unwrap_err();
-            assert!(found == code && message.contains(says), "{found:?}: {message}");
+            assert!(found == code && message.contains(expected), "{found:?}: {message}");
         }
         assert!(with(&rule(to).repeat(50)).is_ok());
     }

@@ -1,7 +1,8 @@
-//! Annotations: named texts beside an object, which change without it.
+//! Annotations: named texts that are attached to an object and can change without rewriting it.
 //!
-//! They belong to one write of the object. When it is written again or deleted they are gone, and a copy has them unless it
-//! is to be made without. Where the object is encrypted so are they, each under a key of its own.
+//! Annotations belong to one write of the object, so overwriting or deleting the object removes them. A copy inherits
+//! them unless the request excludes them. If the object is encrypted, each annotation is encrypted under a separate
+//! key.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -12,96 +13,96 @@ use super::scan::Page;
 use super::{ObjectReader, read_whole};
 use crate::body::Body;
 use crate::checksum::Algorithm;
-use crate::encryption::{KeyRing, Locked, Seal};
+use crate::encryption::{KeyRing, Seal, UnsealError};
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::{Metadata, ObjectInfo};
 
-/// The longest name, in bytes of UTF-8.
+/// The maximum length of a name, in bytes of UTF-8.
 pub const NAME_MAX_BYTES: usize = 512;
-/// The longest text.
+/// The maximum length of an annotation's text.
 pub const TEXT_MAX_BYTES: u64 = 1 << 20;
-/// The most annotations of one object.
+/// The maximum number of annotations per object.
 pub const ANNOTATIONS_MAX: usize = 1000;
 
-/// What no name begins with, in any case of letters.
+/// Name prefixes that S3 reserves, compared case-insensitively.
 const RESERVED: [&str; 2] = ["aws", "s3"];
 
 /// The name of an annotation: letters of any language, digits, `_`, `.` and `-`. Names are ordered by their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AnnotationName(String);
 
-/// Why a text is not the name of an annotation.
+/// The reason why an annotation name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidName {
-    /// It has more than [`NAME_MAX_BYTES`] bytes.
+    /// The name is longer than [`NAME_MAX_BYTES`].
     #[error("the name is too long")]
     TooLong,
-    /// It is empty, or has other characters than names have.
+    /// The name is empty or contains an invalid character.
     #[error("a name consists of letters, digits, underscores, periods and hyphens")]
     Characters,
-    /// It begins like those that S3 keeps for itself.
+    /// The name starts with a prefix that S3 reserves.
     #[error("a name cannot begin with aws or s3")]
     Reserved,
 }
 
-/// An annotation without its text. `info` says of the text what it says of the bytes of an object.
+/// The name and attributes of an annotation, without its text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
-    /// Its name.
+    /// The name.
     pub name: AnnotationName,
-    /// Its size, tag, time and checksum, and how it is encrypted.
+    /// The size, ETag, modification time, checksum and encryption of the text.
     pub info: ObjectInfo,
 }
 
-/// An annotation, as a client wants it written.
+/// A request to write an annotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutAnnotation {
-    /// Its name.
+    /// The name.
     pub name: AnnotationName,
-    /// What must be true of the object.
+    /// The precondition, which is evaluated on the annotated object.
     pub object: WriteCondition,
 }
 
 /// Which annotations of an object to list, in the order of their names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnnotationScan {
-    /// Only names that begin with this.
+    /// Only names that start with this prefix.
     pub prefix: String,
     /// Only names after this one.
     pub after: Option<String>,
-    /// At most so many.
+    /// The maximum number of annotations.
     pub limit: usize,
 }
 
-/// A page of annotations; go on after the name that it ends with.
+/// A page of annotations. Its resume position is the next [`AnnotationScan::after`].
 pub type AnnotationPage = Page<Annotation, String>;
 
-/// What becomes of the annotations of an object that is copied.
+/// Whether a copy of an object inherits its annotations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AnnotationDirective {
-    /// The copy has them too.
+    /// The annotations are copied.
     #[default]
     Copy,
-    /// The copy has none.
+    /// The copy has no annotations.
     Exclude,
 }
 
 impl AnnotationName {
-    /// Checks a name.
+    /// Validates a name.
     pub fn parse(name: impl Into<String>) -> Result<AnnotationName, InvalidName> {
         let name = name.into();
         if name.len() > NAME_MAX_BYTES {
             return Err(InvalidName::TooLong);
         }
-        if name.is_empty() || !has_characters_of_names(&name) {
+        if name.is_empty() || !has_only_name_characters(&name) {
             return Err(InvalidName::Characters);
         }
-        let begins = |reserved: &&str| {
+        let has_prefix = |reserved: &&str| {
             let start = name.get(..reserved.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(reserved))
         };
-        match RESERVED.iter().any(begins) {
+        match RESERVED.iter().any(has_prefix) {
             true => Err(InvalidName::Reserved),
             false => Ok(AnnotationName(name)),
         }
@@ -118,13 +119,13 @@ pub(super) fn unsupported() -> StoreError {
     StoreError::Unavailable("this store does not support annotations".to_owned())
 }
 
-/// Whether names can have the characters of this text.
-pub(crate) fn has_characters_of_names(text: &str) -> bool {
+/// Whether `text` consists only of characters that are valid in a name.
+pub(crate) fn has_only_name_characters(text: &str) -> bool {
     text.chars()
         .all(|letter| letter.is_alphabetic() || letter.is_ascii_digit() || matches!(letter, '_' | '.' | '-'))
 }
 
-/// Names are ordered like their texts, so that a map of names can be searched by text.
+/// Allows a map of names to be searched by `&str`, which has the same order.
 impl Borrow<str> for AnnotationName {
     fn borrow(&self) -> &str {
         &self.0
@@ -138,7 +139,7 @@ impl fmt::Display for AnnotationName {
 }
 
 impl AnnotationScan {
-    /// The first of all.
+    /// A scan of the first `limit` annotations, without a prefix.
     pub fn first(limit: usize) -> AnnotationScan {
         AnnotationScan {
             prefix: String::new(),
@@ -148,11 +149,11 @@ impl AnnotationScan {
     }
 }
 
-/// Encrypts a text if the object that it is to stand beside is encrypted. Also gives what is to be kept with it.
+/// Encrypts an annotation's text if its object is encrypted. Returns the metadata and the body to store.
 ///
-/// A store calls it with the object that it found, before it pulls the first piece.
+/// A store calls this with the metadata of the object, before it reads the first chunk of the text.
 pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<(Metadata, Body), StoreError> {
-    let Some(Seal { method, .. }) = Seal::of(object).map_err(locked)? else {
+    let Some(Seal { method, .. }) = Seal::of(object).map_err(encryption_error)? else {
         return Ok((Metadata::default(), text));
     };
     let Some(name) = method.key_name() else {
@@ -160,7 +161,7 @@ pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<
         return Err(StoreError::InvalidRequest(why.to_owned()));
     };
     let wrapping = ring.cluster_key(name, None).await?;
-    let wrapping = wrapping.ok_or_else(|| locked(Locked::NoSuchKey(name.to_owned())))?;
+    let wrapping = wrapping.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
     let (seal, key) = Seal::with_scheme(ring, ring.scheme().await, method, &wrapping);
     let metadata = Metadata {
         beside: seal.to_beside(),
@@ -169,15 +170,16 @@ pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<
     Ok((metadata, text.encrypted(Some(&key))))
 }
 
-/// Has the text of an annotation be decrypted when it is read.
+/// Unlocks the reader of an encrypted annotation, so that it returns plaintext.
 pub async fn unlock(ring: &impl KeyRing, text: &mut impl ObjectReader) -> Result<(), StoreError> {
-    if let Some(seal) = Seal::of(&text.info().metadata).map_err(locked)? {
-        text.try_unlock(seal.open(ring, None).await.map_err(locked)?)?;
+    if let Some(seal) = Seal::of(&text.info().metadata).map_err(encryption_error)? {
+        text.try_unlock(seal.open(ring, None).await.map_err(encryption_error)?)?;
     }
     Ok(())
 }
 
-/// The text of an annotation for a copy of its object, like [`seal`]. `checksum` is the one that the copy is to have.
+/// Prepares an annotation for a copy of its object: decrypts the text, then applies [`seal`] with the metadata of the
+/// copy. `checksum` is the checksum algorithm that was requested for the copy.
 pub async fn copied(
     ring: &impl KeyRing,
     mut text: impl ObjectReader,
@@ -188,12 +190,12 @@ pub async fn copied(
     seal(ring, copy, read_whole(text, checksum)).await
 }
 
-fn locked(locked: Locked) -> StoreError {
-    match locked {
-        Locked::Store(error) => error,
-        Locked::Broken => StoreError::Internal(locked.to_string()),
-        Locked::NeedsKey | Locked::OtherKey | Locked::NotApplicable | Locked::NoSuchKey(_) => {
-            StoreError::InvalidRequest(locked.to_string())
+fn encryption_error(error: UnsealError) -> StoreError {
+    match error {
+        UnsealError::Store(error) => error,
+        UnsealError::Broken => StoreError::Internal(error.to_string()),
+        UnsealError::NeedsKey | UnsealError::OtherKey | UnsealError::NotApplicable | UnsealError::NoSuchKey(_) => {
+            StoreError::InvalidRequest(error.to_string())
         }
     }
 }
@@ -203,11 +205,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_s3() {
+    fn names_are_validated_as_in_s3() {
         for name in ["a", "labels.v2", "Größe_3-x", "日本語", "as3", &"é".repeat(256)] {
             assert_eq!(AnnotationName::parse(name).unwrap().as_str(), name);
         }
-        for (name, wrong) in [
+        for (name, error) in [
             ("", InvalidName::Characters),
             (" ", InvalidName::Characters),
             ("a b", InvalidName::Characters),
@@ -218,7 +220,7 @@ mod tests {
             ("S3-x", InvalidName::Reserved),
             (&"é".repeat(257), InvalidName::TooLong),
         ] {
-            assert_eq!(AnnotationName::parse(name), Err(wrong), "{name}");
+            assert_eq!(AnnotationName::parse(name), Err(error), "{name}");
         }
     }
 }

@@ -21,23 +21,23 @@ use crate::settings::{Settings, SettingsChange, consistency::ContentAddressing};
 
 /// A store of buckets and objects. See the [module](super) for what it must guarantee.
 ///
-/// The front door has authenticated and authorised every call. Operations on objects take the [`BucketInfo`] that
-/// [`ObjectStore::bucket`] gave out a moment ago, so that nothing is looked up twice; a store may still answer
-/// [`StoreError::NoSuchBucket`] if the bucket has gone since.
+/// The S3 server has authenticated and authorised every call. Operations on objects accept the [`BucketInfo`] that
+/// [`ObjectStore::bucket`] has just returned, which saves a second lookup. They can still fail with
+/// [`StoreError::NoSuchBucket`] if the bucket has been deleted since then.
 pub trait ObjectStore: KeyRing + 'static {
     /// An opened object.
     type Reader: ObjectReader;
 
-    /// The key pair of that name, if there is one.
+    /// The credential of an access key, or `None` if the key does not exist.
     fn credential(&self, key: &AccessKey) -> impl Future<Output = Result<Option<Credential>, StoreError>> + Send;
 
-    /// The keys that people call so. Names are not unique.
+    /// The access keys with this display name. Names are not unique.
     fn keys_named(&self, _name: &str) -> impl Future<Output = Result<Vec<AccessKey>, StoreError>> + Send {
         ready(Ok(Vec::new()))
     }
 
-    /// The name by which the policy of `bucket` knows an access key; `None` if the key has no name there. The owner of another
-    /// bucket must not be able to choose it. Asked for with every request under a policy that uses names.
+    /// The name of an access key in the policy of `bucket`, or `None` if it has no name there. The owner of another
+    /// bucket must not be able to choose this name. Called for every request under a policy that uses names.
     fn key_name(
         &self,
         _key: &AccessKey,
@@ -46,7 +46,7 @@ pub trait ObjectStore: KeyRing + 'static {
         ready(Ok(None))
     }
 
-    /// The buckets that `caller` owns or was granted something in, ordered by name.
+    /// The buckets that `caller` owns or has a grant for, ordered by name.
     fn list_buckets(&self, caller: &AccessKey) -> impl Future<Output = Result<Vec<BucketInfo>, StoreError>> + Send;
 
     /// One page of [`ObjectStore::list_buckets`].
@@ -67,21 +67,22 @@ pub trait ObjectStore: KeyRing + 'static {
         self.keys_named(name)
     }
 
-    /// The restrictions of an authenticated key, if a bucket owner created it. Called for each request of a key that may not
-    /// create buckets, so a store caches the result with the credential.
+    /// The restrictions of an authenticated key, if a bucket owner created it. Called for each request of a key that
+    /// may not create buckets, so a store caches the result with the credential.
     fn delegation(&self, _key: &AccessKey) -> impl Future<Output = Result<Option<Delegation>, StoreError>> + Send {
         ready(Ok(None))
     }
 
-    /// Creates a bucket that belongs to the caller; [`StoreError::BucketAlreadyOwnedByYou`] or
-    /// [`StoreError::BucketAlreadyExists`] if the name is taken.
+    /// Creates a bucket that the caller owns. Fails with [`StoreError::BucketAlreadyOwnedByYou`] or
+    /// [`StoreError::BucketAlreadyExists`] if the name is in use.
     fn create_bucket(
         &self,
         origin: &Origin,
         name: &BucketName,
     ) -> impl Future<Output = Result<BucketInfo, StoreError>> + Send;
 
-    /// Like [`create_bucket`](Self::create_bucket). The bucket has [`ContentAddressing::settings`] before its name can be found.
+    /// Like [`create_bucket`](Self::create_bucket). The bucket has [`ContentAddressing::settings`] before its name can
+    /// be found.
     fn create_content_addressed_bucket(
         &self,
         _origin: &Origin,
@@ -92,7 +93,7 @@ pub trait ObjectStore: KeyRing + 'static {
         ready(Err(StoreError::InvalidRequest(message.to_owned())))
     }
 
-    /// The bucket of that name.
+    /// Looks up a bucket by name.
     fn bucket(&self, name: &BucketName) -> impl Future<Output = Result<BucketInfo, StoreError>> + Send;
 
     /// Deletes an empty bucket.
@@ -102,7 +103,7 @@ pub trait ObjectStore: KeyRing + 'static {
         bucket: &BucketInfo,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// What is set for a bucket. Asked for with every request: a store remembers it for as long as it remembers the bucket.
+    /// The settings of a bucket. Called for every request, so a store caches them for as long as it caches the bucket.
     fn settings(&self, _bucket: &BucketInfo) -> impl Future<Output = Result<Arc<Settings>, StoreError>> + Send {
         ready(Ok(Arc::default()))
     }
@@ -119,7 +120,8 @@ pub trait ObjectStore: KeyRing + 'static {
         )))
     }
 
-    /// Changes what is kept beside an object ([`Metadata::beside`]). Its bytes, its tag and its time stay.
+    /// Changes an object's attached metadata ([`Metadata::beside`]), such as its tags or ACL. Its content, ETag and
+    /// modification time do not change.
     fn change_beside(
         &self,
         _origin: &Origin,
@@ -132,7 +134,7 @@ pub trait ObjectStore: KeyRing + 'static {
         )))
     }
 
-    /// Writes a text beside the current version of an object, in place of the one of that name. It is encrypted with
+    /// Creates or replaces an annotation of an object's current version. The store encrypts the text with
     /// [`annotations::seal`].
     fn put_annotation(
         &self,
@@ -165,7 +167,7 @@ pub trait ObjectStore: KeyRing + 'static {
         ready(Err(annotations::unsupported()))
     }
 
-    /// Removes an annotation, if the condition holds of its object. To remove what is not there succeeds.
+    /// Deletes an annotation if the object satisfies the condition. Deleting a missing annotation succeeds.
     fn delete_annotation(
         &self,
         _origin: &Origin,
@@ -177,7 +179,7 @@ pub trait ObjectStore: KeyRing + 'static {
         ready(Err(annotations::unsupported()))
     }
 
-    /// Writes an object and answers what was written.
+    /// Writes an object and returns its attributes.
     fn put_object(
         &self,
         origin: &Origin,
@@ -206,15 +208,15 @@ pub trait ObjectStore: KeyRing + 'static {
         key: &ObjectKey,
     ) -> impl Future<Output = Result<Self::Reader, StoreError>> + Send;
 
-    /// The current version of an object without its bytes.
+    /// The attributes of an object's current version.
     fn head_object(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
     ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
 
-    /// Like [`head_object`](Self::head_object), but includes checksums that are stored encrypted, if the object's key can be
-    /// unwrapped. A wrong or missing customer key is not an error here.
+    /// Like [`head_object`](Self::head_object), but includes checksums that are stored encrypted, if the object's key
+    /// can be unwrapped. A wrong or missing customer key is not an error here.
     fn head_object_with_key(
         &self,
         bucket: &BucketInfo,
@@ -245,7 +247,7 @@ pub trait ObjectStore: KeyRing + 'static {
         async move { Observed::linearizable(self.head_object_with_key(bucket, key, customer_key).await) }
     }
 
-    /// Deletes an object; without a condition, deleting what is not there succeeds. With one, it is judged as for a write
+    /// Deletes an object. An unconditional delete of a missing object succeeds. A condition is evaluated as for a write
     /// ([`WriteCondition::holds`]).
     fn delete_object(
         &self,
@@ -255,10 +257,10 @@ pub trait ObjectStore: KeyRing + 'static {
         condition: WriteCondition,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Writes an object with the bytes of `source`. The conditions on the source have been judged on that very version.
+    /// Writes an object with the content of `source`. The caller has evaluated the source conditions on that version.
     ///
-    /// A store may reuse what is stored, then the copy has the entity tag and parts of the source; or it may write the
-    /// bytes again (see [`read_whole`]), then it has the tag of an object in one piece.
+    /// A store may reuse the stored data, in which case the copy has the ETag and parts of the source. If it rewrites
+    /// the content instead (see [`read_whole`](super::read_whole)), the copy has the ETag of a single-part object.
     fn copy_object(
         &self,
         origin: &Origin,
@@ -268,7 +270,7 @@ pub trait ObjectStore: KeyRing + 'static {
         copy: CopyObject,
     ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
 
-    /// Begins an upload in parts.
+    /// Initiates a multipart upload.
     fn create_upload(
         &self,
         origin: &Origin,
@@ -277,8 +279,8 @@ pub trait ObjectStore: KeyRing + 'static {
         upload: NewUpload,
     ) -> impl Future<Output = Result<UploadId, StoreError>> + Send;
 
-    /// The metadata with which an upload was created, by which policies authorise its parts. It remains available for as long
-    /// as a completion can be repeated.
+    /// The metadata with which an upload was created, by which policies authorise its parts. It remains available for
+    /// as long as a completion can be repeated.
     fn upload_metadata(
         &self,
         _bucket: &BucketInfo,
@@ -314,9 +316,10 @@ pub trait ObjectStore: KeyRing + 'static {
         }
     }
 
-    /// Makes an object of the parts; [`assemble`](crate::store::multipart::assemble) decides of what. The upload ends.
+    /// Completes a multipart upload, creating the object that [`assemble`](crate::store::multipart::assemble)
+    /// describes.
     ///
-    /// A repeat, with the same parts and while the object is still the current one, is answered like the first time.
+    /// A retry with the same parts returns the original result for as long as that object is current.
     fn complete_upload(
         &self,
         origin: &Origin,
@@ -327,7 +330,8 @@ pub trait ObjectStore: KeyRing + 'static {
         condition: WriteCondition,
     ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send;
 
-    /// Like [`complete_upload`](Self::complete_upload), for stores that need the customer key to decrypt the parts' checksums.
+    /// Like [`complete_upload`](Self::complete_upload), for stores that need the customer key to decrypt the parts'
+    /// checksums.
     fn complete_upload_with_key(
         &self,
         origin: &Origin,
@@ -348,7 +352,7 @@ pub trait ObjectStore: KeyRing + 'static {
         }
     }
 
-    /// Ends an upload and drops its parts.
+    /// Aborts a multipart upload and discards its parts.
     fn abort_upload(
         &self,
         origin: &Origin,
@@ -383,14 +387,14 @@ pub trait ObjectStore: KeyRing + 'static {
     /// Objects in key order.
     fn scan(&self, bucket: &BucketInfo, scan: Scan) -> impl Future<Output = Result<ObjectPage, StoreError>> + Send;
 
-    /// Unfinished uploads in the order of key and upload id.
+    /// Incomplete multipart uploads, ordered by key and upload ID.
     fn scan_uploads(
         &self,
         bucket: &BucketInfo,
         scan: UploadScan,
     ) -> impl Future<Output = Result<UploadPage, StoreError>> + Send;
 
-    /// Whether the store implements the methods below, whose defaults only know null versions. If not, the S3 server
+    /// Whether the store implements the methods below, whose defaults support only null versions. If not, the S3 server
     /// rejects requests to enable versioning or Object Lock.
     fn supports_versioning(&self) -> bool {
         false
@@ -437,7 +441,8 @@ pub trait ObjectStore: KeyRing + 'static {
         if_null(object, || self.change_beside(origin, bucket, object.key, change))
     }
 
-    /// Atomically applies [`Lock::changed`](crate::object::lock::Lock::changed) to one version, by default the current one.
+    /// Atomically applies [`Lock::changed`](crate::object::lock::Lock::changed) to one version, by default the current
+    /// one.
     fn change_lock(
         &self,
         _origin: &Origin,
@@ -455,7 +460,7 @@ pub trait ObjectStore: KeyRing + 'static {
         bucket: &BucketInfo,
         search: Search,
     ) -> impl Future<Output = Result<SearchPage, StoreError>> + Send {
-        search::by_heads(self, bucket, search)
+        search::scan_and_filter(self, bucket, search)
     }
 
     /// Versions and delete markers in key order, and newest first within a key.
@@ -467,14 +472,15 @@ pub trait ObjectStore: KeyRing + 'static {
         versions::scan_null(self, bucket, scan)
     }
 
-    /// An ID after which [`scan_versions`](Self::scan_versions) continues with exactly this version, which is not the null
-    /// version. It need not be the ID of any version. `None` if the store has no such IDs.
+    /// An ID after which [`scan_versions`](Self::scan_versions) continues with exactly this version, which is not the
+    /// null version. It need not be the ID of any version. `None` if the store has no such IDs.
     fn marker_before(&self, _version: &VersionId) -> Option<VersionId> {
         None
     }
 
-    /// Like [`put_annotation`](Self::put_annotation), for one version. Annotations have no versions of their own, so a lock that
-    /// prevents the deletion of the version also makes replacing or deleting one fail with [`StoreError::ObjectLocked`].
+    /// Like [`put_annotation`](Self::put_annotation), for one version. Annotations have no versions of their own, so a
+    /// lock that prevents the deletion of the version also makes replacing or deleting one fail with
+    /// [`StoreError::ObjectLocked`].
     fn put_version_annotation(
         &self,
         origin: &Origin,
@@ -533,7 +539,8 @@ pub trait ObjectStore: KeyRing + 'static {
         })
     }
 
-    /// Like [`delete_version_annotation`](Self::delete_version_annotation), overriding the retention that `bypass` names.
+    /// Like [`delete_version_annotation`](Self::delete_version_annotation), overriding the retention that `bypass`
+    /// names.
     fn delete_version_annotation_with(
         &self,
         origin: &Origin,
@@ -546,8 +553,9 @@ pub trait ObjectStore: KeyRing + 'static {
         self.delete_version_annotation(origin, bucket, object, name, condition)
     }
 
-    /// Writes a new current version with the content, metadata, tags, ACL, annotations and encryption of `object`, without
-    /// copying data or needing its key. It gets only the default retention. `condition` applies to the current version.
+    /// Writes a new current version with the content, metadata, tags, ACL, annotations and encryption of `object`,
+    /// without copying data or needing its key. It gets only the default retention. `condition` applies to the current
+    /// version.
     fn restore_version(
         &self,
         _origin: &Origin,

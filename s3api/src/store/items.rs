@@ -1,7 +1,7 @@
 //! The interface between the K2V API and the store that keeps its items.
 //!
-//! An item is a set of concurrent values under a partition key and a sort key. Causality tokens and seen markers are opaque
-//! text that only the store interprets.
+//! An item is a set of concurrent values under a partition key and a sort key. Causality tokens and seen markers are
+//! opaque text that only the store interprets.
 
 use std::time::Duration;
 
@@ -137,8 +137,8 @@ pub trait ItemStore: ObjectStore {
         key: &ItemKey,
     ) -> impl Future<Output = Result<Option<Item>, StoreError>> + Send;
 
-    /// Reads the first page of a range, including items that have only tombstones. The page has at most `limit` items, which
-    /// must be positive, and the store bounds its size in bytes.
+    /// Reads the first page of a range, including items that have only tombstones. The page has at most `limit` items,
+    /// which must be positive, and the store bounds its size in bytes.
     fn read_items(
         &self,
         bucket: &BucketInfo,
@@ -147,8 +147,8 @@ pub trait ItemStore: ObjectStore {
         limit: usize,
     ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send;
 
-    /// Reads the first page of the partition keys that have a live value. The page has at most `limit` keys, which must be
-    /// positive.
+    /// Reads the first page of the partition keys that have a live value. The page has at most `limit` keys, which must
+    /// be positive.
     fn read_index(
         &self,
         bucket: &BucketInfo,
@@ -165,8 +165,8 @@ pub trait ItemStore: ObjectStore {
         timeout: Duration,
     ) -> impl Future<Output = Result<PolledItem, StoreError>> + Send;
 
-    /// Waits until an ascending range has items that the marker does not cover, or returns `None` when the timeout expires.
-    /// Without a marker, it returns the whole range immediately.
+    /// Waits until an ascending range has items that the marker does not cover, or returns `None` when the timeout
+    /// expires. Without a marker, it returns the whole range immediately.
     fn poll_range(
         &self,
         bucket: &BucketInfo,

@@ -1,7 +1,7 @@
-//! Listings: delimiters, common prefixes and page sizes, folded over a store's ordered scan.
+//! S3 listings, with delimiters, common prefixes and page limits, built on a store's ordered scan.
 //!
-//! [`Fold`] decides and does no IO: it says which scan it wants next and takes the page that came back. A folded prefix is
-//! jumped over by scanning on from its successor, so that a listing of "directories" does not read their contents.
+//! [`ListingBuilder`] does no I/O: it returns the next scan to run and consumes the resulting page. After a common
+//! prefix, the scan resumes at the prefix's successor, so that listing "directories" does not read their contents.
 
 use std::ops::Bound;
 
@@ -10,22 +10,22 @@ use super::scan::{ListedObject, Page, Scan, UploadBound, UploadId, UploadInfo, U
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 
-/// The most entries on a page.
+/// The maximum number of entries on a page.
 pub const PAGE_MAX_ENTRIES: usize = 1000;
-/// The most entries that a listing asks of a scan: a full page, and one more that tells whether others follow. A store
-/// that gives as many at once answers every page without prefixes with a single scan.
+/// The maximum limit of a scan: a full page, plus one entry to detect truncation. If a store can return this many
+/// entries at once, a page without common prefixes needs only one scan.
 pub const SCAN_MAX_ENTRIES: usize = PAGE_MAX_ENTRIES + 1;
 
-/// What a client wants listed.
+/// The parameters of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// Only keys that begin with this.
+    /// Only keys that start with this prefix.
     pub prefix: String,
-    /// Fold keys that have this text behind the prefix.
+    /// Keys that contain this text after the prefix are rolled up into common prefixes.
     pub delimiter: Option<String>,
-    /// Where to begin.
+    /// Where to start.
     pub from: UploadBound,
-    /// At most this many entries, keys and prefixes together.
+    /// The maximum number of entries, including common prefixes.
     pub limit: usize,
 }
 
@@ -34,34 +34,37 @@ pub struct Query {
 pub struct Listing<T> {
     /// Keys and prefixes in order.
     pub entries: Vec<Entry<T>>,
-    /// Whether there is more; the next page begins behind the last entry.
+    /// Whether more entries follow. The next page starts after the last entry.
     pub truncated: bool,
 }
 
-/// A line of a listing.
+/// An entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry<T> {
-    /// An object or upload of its own.
+    /// A single object, version or upload.
     Item(T),
-    /// All keys that begin with this text, delimiter included.
+    /// A common prefix, including the delimiter. It represents all keys that start with it.
     Prefix(String),
 }
 
-/// What can be listed.
+/// An item that can appear in a listing.
 pub trait Listed {
-    /// The key it stands under.
+    /// The key by which the item is ordered and rolled up.
     fn key(&self) -> &str;
 }
 
-/// A listing in the making.
+/// Builds one page of a listing from successive scans.
 #[derive(Debug)]
-pub struct Fold<T> {
+pub struct ListingBuilder<T> {
     query: Query,
     entries: Vec<Entry<T>>,
     /// The first entry that did not fit.
     following: Option<Entry<T>>,
     state: Progress,
 }
+
+#[doc(hidden)]
+pub use ListingBuilder as Fold;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Progress {
@@ -76,20 +79,20 @@ pub async fn list_objects<S: ObjectStore>(
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<Listing<ListedObject>, StoreError> {
-    let mut fold = Fold::new(query);
-    while let Some((prefix, from, limit)) = fold.wants() {
+    let mut builder = ListingBuilder::new(query);
+    while let Some((prefix, from, limit)) = builder.next_scan() {
         let from = match from {
             UploadBound::Key(bound) => bound,
             UploadBound::After(key, _) => Bound::Excluded(key),
         };
         let page = store.scan(bucket, Scan { prefix, from, limit }).await?;
         let resume = page.resume.map(|key| UploadBound::Key(Bound::Excluded(key)));
-        fold.take(Page {
+        builder.add_page(Page {
             entries: page.entries,
             resume,
         });
     }
-    Ok(fold.finish())
+    Ok(builder.finish())
 }
 
 /// Lists uploads.
@@ -98,27 +101,27 @@ pub async fn list_uploads<S: ObjectStore>(
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<Listing<UploadInfo>, StoreError> {
-    let mut fold = Fold::new(query);
-    while let Some((prefix, from, limit)) = fold.wants() {
+    let mut builder = ListingBuilder::new(query);
+    while let Some((prefix, from, limit)) = builder.next_scan() {
         let page = store.scan_uploads(bucket, UploadScan { prefix, from, limit }).await?;
         let resume = page.resume.map(|(key, id)| UploadBound::After(key, id));
-        fold.take(Page {
+        builder.add_page(Page {
             entries: page.entries,
             resume,
         });
     }
-    Ok(fold.finish())
+    Ok(builder.finish())
 }
 
-impl<T: Listed> Fold<T> {
-    /// Begins a listing.
-    pub fn new(query: Query) -> Fold<T> {
+impl<T: Listed> ListingBuilder<T> {
+    /// Starts a listing.
+    pub fn new(query: Query) -> ListingBuilder<T> {
         let state = if query.limit == 0 {
             Progress::End
         } else {
-            Progress::From(query.beginning())
+            Progress::From(query.start())
         };
-        Fold {
+        ListingBuilder {
             query,
             entries: Vec::new(),
             following: None,
@@ -126,10 +129,10 @@ impl<T: Listed> Fold<T> {
         }
     }
 
-    /// The next scan: prefix, beginning and limit. `None` when the listing is complete.
-    pub fn wants(&self) -> Option<(String, UploadBound, usize)> {
+    /// The prefix, start and limit of the next scan, or `None` if the page is complete.
+    pub fn next_scan(&self) -> Option<(String, UploadBound, usize)> {
         match &self.state {
-            // One more than there is room for tells whether the listing is truncated.
+            // The extra entry shows whether the listing is truncated.
             Progress::From(from) => Some((
                 self.query.prefix.clone(),
                 from.clone(),
@@ -139,8 +142,8 @@ impl<T: Listed> Fold<T> {
         }
     }
 
-    /// Takes the page that the wanted scan found.
-    pub fn take(&mut self, page: Page<T, UploadBound>) {
+    /// Adds the result of the scan that [`next_scan`](Self::next_scan) returned.
+    pub fn add_page(&mut self, page: Page<T, UploadBound>) {
         for item in page.entries {
             if !self.push(item) {
                 self.state = Progress::Full;
@@ -158,12 +161,22 @@ impl<T: Listed> Fold<T> {
         };
     }
 
+    #[doc(hidden)]
+    pub fn wants(&self) -> Option<(String, UploadBound, usize)> {
+        self.next_scan()
+    }
+
+    #[doc(hidden)]
+    pub fn take(&mut self, page: Page<T, UploadBound>) {
+        self.add_page(page);
+    }
+
     /// The last entry of a truncated page, and the first entry of the next page.
     pub(super) fn boundary(&self) -> Option<(&Entry<T>, &Entry<T>)> {
         self.entries.last().zip(self.following.as_ref())
     }
 
-    /// The page.
+    /// Returns the page.
     pub fn finish(self) -> Listing<T> {
         Listing {
             entries: self.entries,
@@ -171,7 +184,7 @@ impl<T: Listed> Fold<T> {
         }
     }
 
-    /// Adds one item unless it is folded away; `false` if there is no room for it.
+    /// Adds an item, or its common prefix unless that is already listed. Returns `false` if the entry does not fit.
     fn push(&mut self, item: T) -> bool {
         let entry = match self.query.common_prefix(item.key()) {
             Some(common) => {
@@ -186,18 +199,18 @@ impl<T: Listed> Fold<T> {
             }
             None => Entry::Item(item),
         };
-        let room = self.entries.len() < self.query.limit;
-        if room {
+        let fits = self.entries.len() < self.query.limit;
+        if fits {
             self.entries.push(entry);
         } else {
             self.following = Some(entry);
         }
-        room
+        fits
     }
 }
 
 impl Query {
-    /// The prefix that `key` is folded into.
+    /// The common prefix into which `key` is rolled up, if any.
     pub fn common_prefix<'k>(&self, key: &'k str) -> Option<&'k str> {
         let delimiter = self.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
         let rest = key.strip_prefix(self.prefix.as_str())?;
@@ -205,14 +218,14 @@ impl Query {
         key.get(..end)
     }
 
-    /// Where the first scan begins. A common prefix is listed only if it stands behind the mark, so that a mark within it, or
-    /// the prefix itself, passes over everything in it.
-    fn beginning(&self) -> UploadBound {
-        let mark = match &self.from {
-            UploadBound::Key(Bound::Excluded(mark)) | UploadBound::After(mark, _) => Some(mark),
+    /// The start of the first scan. A common prefix is listed only if it sorts after the marker, so a marker that
+    /// starts with a common prefix skips all of its keys.
+    fn start(&self) -> UploadBound {
+        let marker = match &self.from {
+            UploadBound::Key(Bound::Excluded(marker)) | UploadBound::After(marker, _) => Some(marker),
             UploadBound::Key(Bound::Unbounded | Bound::Included(_)) => None,
         };
-        match mark.and_then(|mark| self.common_prefix(mark)) {
+        match marker.and_then(|marker| self.common_prefix(marker)) {
             Some(common) => {
                 let next = successor(common).unwrap_or_else(|| common.to_owned());
                 UploadBound::Key(Bound::Included(next))
@@ -232,7 +245,7 @@ impl UploadBound {
 }
 
 impl<T> Entry<T> {
-    /// The item, if it is one.
+    /// The item, unless this entry is a common prefix.
     pub fn item(&self) -> Option<&T> {
         match self {
             Entry::Item(item) => Some(item),
@@ -240,7 +253,7 @@ impl<T> Entry<T> {
         }
     }
 
-    /// The common prefix, if it is one.
+    /// The common prefix, unless this entry is an item.
     pub fn prefix(&self) -> Option<&str> {
         match self {
             Entry::Item(_) => None,
@@ -271,16 +284,16 @@ impl Listed for UploadInfo {
     }
 }
 
-/// Where an upload stands in the order of a listing.
+/// The position of an upload in a listing.
 pub fn upload_position(upload: &UploadInfo) -> (String, UploadId) {
     (upload.key.as_str().to_owned(), upload.id.clone())
 }
 
-/// The first text behind all texts that begin with `prefix`; `None` if there is none.
+/// The smallest string that sorts after all strings that start with `prefix`, or `None` if there is none.
 pub fn successor(prefix: &str) -> Option<String> {
     let mut chars: Vec<char> = prefix.chars().collect();
     while let Some(last) = chars.pop() {
-        // The order of UTF-8 is that of code points; a range of chars skips the surrogates.
+        // UTF-8 sorts by code point, and a range of `char` skips the surrogates.
         if let Some(next) = (last..=char::MAX).nth(1) {
             chars.push(next);
             return Some(chars.into_iter().collect());
@@ -302,18 +315,18 @@ mod tests {
         }
     }
 
-    /// Lists `keys` through scans of at most `scan_limit` rows; also counts the scans. A scan passes over rows of
-    /// keys that are [`GONE`].
+    /// Lists `keys` with scans of at most `scan_limit` rows. Returns the names, whether the page is truncated, and the
+    /// number of scans. Keys in [`DELETED`] count towards a scan's limit but are not returned.
     fn list(keys: &[&str], query: Query, scan_limit: usize) -> (Vec<String>, bool, usize) {
-        let mut fold = Fold::<Key>::new(query);
+        let mut builder = ListingBuilder::<Key>::new(query);
         let mut scans = 0;
-        while let Some((prefix, from, limit)) = fold.wants() {
+        while let Some((prefix, from, limit)) = builder.next_scan() {
             scans += 1;
             let scan = UploadScan { prefix, from, limit };
             let id = UploadId(String::new());
             let mut found: Vec<Key> = keys
                 .iter()
-                .filter(|key| scan.wants(key, &id))
+                .filter(|key| scan.matches(key, &id))
                 .map(|key| Key((*key).to_owned()))
                 .collect();
             let more = found.len() > limit.min(scan_limit);
@@ -322,10 +335,10 @@ mod tests {
                 .last()
                 .filter(|_| more)
                 .map(|last| UploadBound::Key(Bound::Excluded(last.0.clone())));
-            found.retain(|key| !GONE.contains(&key.0.as_str()));
-            fold.take(Page { entries: found, resume });
+            found.retain(|key| !DELETED.contains(&key.0.as_str()));
+            builder.add_page(Page { entries: found, resume });
         }
-        let listing = fold.finish();
+        let listing = builder.finish();
         let names = listing.entries.iter().map(|entry| entry.name().to_owned()).collect();
         (names, listing.truncated, scans)
     }
@@ -341,11 +354,11 @@ mod tests {
         }
     }
 
-    const GONE: [&str; 7] = ["a-1", "a-2", "a-3", "b/0", "b/2-", "x", "y"];
+    const DELETED: [&str; 7] = ["a-1", "a-2", "a-3", "b/0", "b/2-", "x", "y"];
     const KEYS: [&str; 8] = ["a", "b/1", "b/2", "b/3", "b/c/4", "c", "d/", "e"];
 
     #[test]
-    fn prefixes_are_folded_and_paged() {
+    fn keys_are_rolled_up_into_prefixes_for_any_scan_limit() {
         for scan_limit in 1..10 {
             let (all, truncated, _) = list(&KEYS, query("", "/", None, 1000), scan_limit);
             assert_eq!(
@@ -365,35 +378,35 @@ mod tests {
     }
 
     #[test]
-    fn pages_put_together_are_the_whole() {
+    fn concatenated_pages_equal_the_complete_listing() {
         for limit in 1..6 {
             for delimiter in ["", "/"] {
-                let (whole, _, _) = list(&KEYS, query("", delimiter, None, 1000), 1000);
-                let (mut joined, mut mark) = (Vec::new(), None);
+                let (complete, _, _) = list(&KEYS, query("", delimiter, None, 1000), 1000);
+                let (mut joined, mut marker) = (Vec::new(), None);
                 loop {
-                    let (page, truncated, _) = list(&KEYS, query("", delimiter, mark.as_deref(), limit), 3);
-                    mark = page.last().cloned();
+                    let (page, truncated, _) = list(&KEYS, query("", delimiter, marker.as_deref(), limit), 3);
+                    marker = page.last().cloned();
                     joined.extend(page);
                     if !truncated {
                         break;
                     }
                 }
-                assert_eq!(joined, whole, "pages of {limit} with delimiter {delimiter:?}");
+                assert_eq!(joined, complete, "pages of {limit} with delimiter {delimiter:?}");
             }
         }
     }
 
     #[test]
-    fn a_mark_within_a_prefix_passes_over_the_prefix() {
+    fn marker_within_a_common_prefix_skips_the_prefix() {
         for scan_limit in 1..10 {
-            for mark in ["b/", "b/1", "b/3", "b/zzz"] {
-                let (rest, _, _) = list(&KEYS, query("", "/", Some(mark), 1000), scan_limit);
-                assert_eq!(rest, ["c", "d/", "e"], "{mark}");
-                let (inner, _, _) = list(&KEYS, query("b/", "/", Some(mark), 1000), scan_limit);
+            for marker in ["b/", "b/1", "b/3", "b/zzz"] {
+                let (rest, _, _) = list(&KEYS, query("", "/", Some(marker), 1000), scan_limit);
+                assert_eq!(rest, ["c", "d/", "e"], "{marker}");
+                let (inner, _, _) = list(&KEYS, query("b/", "/", Some(marker), 1000), scan_limit);
                 let keys = ["b/1", "b/2", "b/3", "b/c/"].into_iter();
-                assert_eq!(inner, keys.filter(|key| *key > mark).collect::<Vec<_>>(), "{mark}");
+                assert_eq!(inner, keys.filter(|key| *key > marker).collect::<Vec<_>>(), "{marker}");
             }
-            // A mark before the prefix, or before the delimiter, leaves the prefix where it is.
+            // A marker that sorts before a common prefix does not hide it.
             let (all, _, _) = list(&KEYS, query("", "/", Some("b"), 1000), scan_limit);
             assert_eq!(all, ["b/", "c", "d/", "e"]);
             let after = UploadBound::After("b/1".to_owned(), UploadId("1".to_owned()));
@@ -406,8 +419,8 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_what_is_gone_do_not_show() {
-        let mut rows = [KEYS.as_slice(), &GONE].concat();
+    fn deleted_keys_do_not_affect_the_listing() {
+        let mut rows = [KEYS.as_slice(), &DELETED].concat();
         rows.sort_unstable();
         for delimiter in ["", "/"] {
             for limit in 1..10 {
@@ -422,7 +435,7 @@ mod tests {
                 }
             }
         }
-        assert_eq!(list(&GONE, query("", "", None, 5), 2), (Vec::new(), false, 4));
+        assert_eq!(list(&DELETED, query("", "", None, 5), 2), (Vec::new(), false, 4));
     }
 
     #[test]
@@ -442,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_prefix_is_jumped_over() {
+    fn large_common_prefix_is_skipped_without_scanning_it() {
         let keys: Vec<String> = (0..5000)
             .map(|n| format!("big/{n:05}"))
             .chain(["z".to_owned()])
@@ -453,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn successors_are_the_next_text() {
+    fn successor_is_the_first_string_after_the_prefix() {
         assert_eq!(successor("a/").as_deref(), Some("a0"));
         assert_eq!(successor("\u{d7ff}").as_deref(), Some("\u{e000}"));
         assert_eq!(successor("a\u{10ffff}").as_deref(), Some("b"));

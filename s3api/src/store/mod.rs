@@ -1,20 +1,22 @@
-//! The trait between the front door and the store that keeps the objects.
+//! The interface between the S3 server and the store that holds the objects.
 //!
 //! # What a store must guarantee
 //!
-//! * **One key, one history.** The writes, deletes and reads of one key look as if they happened one after the other, in
-//!   an order that respects real time: a read that begins after a write was acknowledged sees that write or a later one,
-//!   and listings see what reads see.
-//! * **Conditions are atomic.** A [`WriteCondition`] is judged in the same step that writes: of any number of racing
-//!   creations of a key exactly one succeeds.
-//! * **All or nothing.** A write takes effect only after [`Piece::End`](crate::body::Piece::End), then completely.
-//! * **Success is durable.** `Ok` means: on as many disks as the store promises. What is not known to have happened is
-//!   [`StoreError::OutcomeUnknown`]; it is neither `Ok` nor [`StoreError::PreconditionFailed`].
-//! * **An answer within a deadline.** A store that cannot reach enough of itself says so; it does not hang.
-//! * **A repeated attempt is one operation.** SDKs repeat a request whose answer was lost with the same
-//!   [`Origin::invocation`]. A store that remembers conditional writes answers the repeat like the first attempt.
+//! - **Each key has one history.** Its writes, deletes and reads appear to happen one after another, in an order that
+//!   respects real time. A read that starts after a write was acknowledged returns that write or a later one, and
+//!   listings agree with reads.
+//! - **Conditions are atomic.** A [`WriteCondition`](crate::object::condition::WriteCondition) is evaluated in the same
+//!   step as its write, so exactly one of several concurrent creations of a key succeeds.
+//! - **Writes are all or nothing.** A write takes effect only after [`BodyItem::End`](crate::body::BodyItem::End), and
+//!   then completely.
+//! - **Success is durable.** `Ok` means that the write is on as many disks as the store guarantees. A write that may or
+//!   may not have happened fails with [`OutcomeUnknown`](crate::error::StoreError::OutcomeUnknown), never with
+//!   [`PreconditionFailed`](crate::error::StoreError::PreconditionFailed).
+//! - **Every call has a deadline.** A store that cannot reach enough replicas returns an error instead of hanging.
+//! - **A retry is the same operation.** If a response is lost, SDKs retry with the same [`Origin::invocation`]. A store
+//!   that records conditional writes returns the result of the first attempt.
 //!
-//! [`conformance`](crate::store::conformance) checks what can be checked from outside.
+//! The [`conformance`] suite tests the guarantees that are observable through the interface.
 //!
 //! Futures are `Send`; implementations write plain `async fn`.
 

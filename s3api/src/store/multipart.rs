@@ -1,7 +1,8 @@
-//! Uploads in parts: the arithmetic and the checks that every store uses.
+//! Multipart uploads: the validation and the ETag and checksum computations that all stores share.
 //!
-//! A store keeps an [`UploadInfo`] and a [`PartInfo`] for each part. [`admit_part`] prepares the
-//! body of a part, [`PartInfo::new`] describes what arrived, [`assemble`] decides what a completion makes of them.
+//! A store keeps an [`UploadInfo`] for each upload and a [`PartInfo`] for each part. [`admit_part`] prepares the body
+//! of a part, [`PartInfo::new`] describes the received part, and [`assemble`] validates a completion and describes its
+//! object.
 
 use md5::Digest as _;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::scan::UploadInfo;
 use crate::body::Body;
 use crate::checksum::{Algorithm, Checksum, ChecksumKind, Digests, ObjectChecksum};
-use crate::encryption::{BodyKey, CustomerKey, Encryption, KeyRing, Locked, Method, Scheme, Seal, Stream};
+use crate::encryption::{BodyKey, CustomerKey, Encryption, KeyRing, Method, Scheme, Seal, Stream, UnsealError};
 use crate::error::StoreError;
 use crate::object::{Etag, Metadata, OBJECT_MAX_BYTES, ObjectPart, Timestamp};
 
@@ -21,87 +22,88 @@ pub const PART_NUMBER_MAX: u16 = 10_000;
 /// A part that has been stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartInfo {
-    /// The number its uploader gave it.
+    /// The part number, which the client chose.
     pub number: u16,
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Its entity tag: the MD5 of its bytes.
+    /// The ETag, from [`Digests::etag`].
     pub etag: Etag,
-    /// When it was stored.
+    /// When the part was stored.
     pub modified: Timestamp,
-    /// The checksums that were computed, the client's first.
+    /// The checksums that were computed, starting with the one that the client requested.
     pub checksums: Vec<Checksum>,
-    /// How it is encrypted, as headers; known when it was just stored.
+    /// The response headers that describe the encryption. They are not persisted, so only a newly stored part has them.
     #[serde(skip)]
     pub encryption: Vec<(&'static str, String)>,
 }
 
-/// What a client says about a part when it completes the upload.
+/// A part as listed in a `CompleteMultipartUpload` request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NamedPart {
-    /// Its number.
+    /// The part number.
     pub number: u16,
-    /// Its entity tag.
+    /// The expected ETag.
     pub etag: Etag,
-    /// Its checksum, if the client names one.
+    /// The expected checksum, if the client sent one.
     pub checksum: Option<Checksum>,
 }
 
-/// What a client says about the whole object when it completes the upload.
+/// The parts and expected attributes of the object in a `CompleteMultipartUpload` request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Completion {
-    /// The parts it is made of, in order.
+    /// The parts, in order.
     pub parts: Vec<NamedPart>,
-    /// Its checksum, if the client names one.
+    /// The expected checksum of the object, if the client sent one.
     pub checksum: Option<Checksum>,
-    /// `x-amz-checksum-type`, if the client names one.
+    /// `x-amz-checksum-type`, if the client sent it.
     pub kind: Option<ChecksumKind>,
-    /// `x-amz-mp-object-size`, if the client names one.
+    /// `x-amz-mp-object-size`, if the client sent it.
     pub size: Option<u64>,
-    /// The MD5 of the key that the client keeps, if it sends one. It says nothing of what the object is made of.
+    /// The MD5 of the customer key (SSE-C), if the client sent one. It is not serialised, because it does not affect
+    /// the object's content.
     #[serde(skip)]
     pub customer_md5: Option<String>,
 }
 
-/// The object that a completion makes.
+/// The attributes of the object that a completion creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assembly {
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Its entity tag.
+    /// The multipart ETag.
     pub etag: Etag,
-    /// Its checksum.
+    /// The full-object or composite checksum.
     pub checksum: Option<ObjectChecksum>,
-    /// Its parts, in order.
+    /// The parts, in order.
     pub parts: Vec<ObjectPart>,
 }
 
-/// Prepares the body of a part: what the upload agreed on is computed, another algorithm than that is refused.
+/// Makes a part's body compute the upload's checksum algorithm. Fails if the part specifies a different one.
 ///
-/// Call it before the first piece is pulled.
+/// Call this before reading the first chunk.
 pub fn admit_part(upload: &UploadInfo, body: &mut Body) -> Result<(), StoreError> {
-    let Some((agreed, _)) = upload.checksum else {
-        // Without an agreement the object gets the checksum that S3 computes by itself.
+    let Some((expected, _)) = upload.checksum else {
+        // An upload without a checksum algorithm uses the default of S3.
         body.also_compute(Algorithm::Crc64Nvme);
         return Ok(());
     };
     match body.announced_algorithm() {
-        Some(named) if named != agreed => Err(StoreError::InvalidRequest(format!(
+        Some(named) if named != expected => Err(StoreError::InvalidRequest(format!(
             "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
-            agreed.name().to_lowercase(),
+            expected.name().to_lowercase(),
             named.name().to_lowercase()
         ))),
         Some(_) | None => {
-            body.also_compute(agreed);
+            body.also_compute(expected);
             Ok(())
         }
     }
 }
 
-/// Decides what a completion makes of the stored parts; `stored` looks a part up by its number.
+/// Validates a completion and computes the attributes of its object. `stored` looks up a part by its number.
 ///
-/// All but the last need `part_min_bytes`: that is [`PART_MIN_BYTES`] for every store that serves clients of S3. The checks
-/// come in the order in which S3 reports them. Nothing is changed.
+/// Every part except the last must have at least `part_min_bytes`, which is [`PART_MIN_BYTES`] in any store that serves
+/// S3 clients. The checks run in the order in which S3 reports errors. This function has no side effects.
 pub fn assemble<'a>(
     upload: &UploadInfo,
     completion: &Completion,
@@ -121,7 +123,7 @@ pub fn assemble<'a>(
     }
     let mut parts = Vec::with_capacity(completion.parts.len());
     for named in &completion.parts {
-        parts.push(find(named, &stored)?);
+        parts.push(find_matching_part(named, &stored)?);
     }
     check_sizes(&parts, part_min_bytes)?;
     let size = total_size(&parts)?;
@@ -164,7 +166,7 @@ impl PartInfo {
         }
     }
 
-    /// Its checksum in `algorithm`.
+    /// The part's checksum for `algorithm`, if it was computed.
     pub fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
         self.checksums
             .iter()
@@ -173,7 +175,10 @@ impl PartInfo {
     }
 }
 
-fn find<'a>(named: &NamedPart, stored: impl Fn(u16) -> Option<&'a PartInfo>) -> Result<&'a PartInfo, StoreError> {
+fn find_matching_part<'a>(
+    named: &NamedPart,
+    stored: impl Fn(u16) -> Option<&'a PartInfo>,
+) -> Result<&'a PartInfo, StoreError> {
     let wrong = StoreError::InvalidPart { number: named.number };
     let part = stored(named.number).ok_or(wrong.clone())?;
     let same_checksum = named.checksum.is_none_or(|checksum| part.checksums.contains(&checksum));
@@ -207,7 +212,7 @@ fn total_size(parts: &[&PartInfo]) -> Result<u64, StoreError> {
 
 fn etag(parts: &[&PartInfo]) -> Etag {
     let mut md5 = md5::Md5::new();
-    // A part is tagged with its MD5; should a store tag it otherwise, the text itself still identifies the bytes.
+    // If a part's ETag is not an MD5, its text is hashed instead, because that still identifies the content.
     for part in parts {
         match part.etag.md5() {
             Some(digest) => md5.update(digest),
@@ -248,10 +253,10 @@ fn describe(algorithm: Algorithm, parts: &[&PartInfo]) -> Vec<ObjectPart> {
     parts.iter().map(describe).collect()
 }
 
-/// Prepares the body of a part: it is encrypted if its upload is. `id` is one that no other write of a part has; a store keeps
-/// it, and gives it back to [`Stream::Part`] when the bytes are read.
+/// Makes a part's body encrypt itself if the upload is encrypted. `id` must be unique among all part writes. The store
+/// persists it, and passes it to [`Stream::Part`] to read the part.
 ///
-/// Call it before the first piece is pulled, like [`admit_part`].
+/// As with [`admit_part`], call this before reading the first chunk.
 pub async fn encrypt_part(
     ring: &impl KeyRing,
     upload: &Metadata,
@@ -262,63 +267,68 @@ pub async fn encrypt_part(
     let opened = async {
         match (Seal::of(upload)?, customer) {
             (Some(seal), customer) => Ok(Some((seal.open(ring, customer.as_ref()).await?, seal))),
-            (None, Some(_)) => Err(Locked::NotApplicable),
+            (None, Some(_)) => Err(UnsealError::NotApplicable),
             (None, None) => Ok(None),
         }
     };
-    let opened = opened.await.map_err(of_upload)?;
+    let opened = opened.await.map_err(encryption_error)?;
     if let Some((key, seal)) = opened {
-        body.encryption = Some(Box::new(Encryption::of(&key, Stream::Part(id), seal.told())));
+        body.encryption = Some(Box::new(Encryption::of(
+            &key,
+            Stream::Part(id),
+            seal.response_headers(),
+        )));
     }
     Ok(())
 }
 
-/// The key of an encrypted upload. Returns `None` if the upload is not encrypted, or if it has a customer key and the request does
-/// not include one.
+/// The key of an encrypted upload. Returns `None` if the upload is not encrypted, or if it has a customer key and the
+/// request does not include one.
 pub async fn open_upload(
     ring: &impl KeyRing,
     upload: &Metadata,
     customer: Option<&CustomerKey>,
 ) -> Result<Option<BodyKey>, StoreError> {
-    let Some(seal) = Seal::of(upload).map_err(of_upload)? else {
+    let Some(seal) = Seal::of(upload).map_err(encryption_error)? else {
         return Ok(None);
     };
     match seal.open(ring, customer).await {
         Ok(key) => Ok(Some(key)),
-        Err(Locked::NeedsKey) => Ok(None),
-        Err(locked) => Err(of_upload(locked)),
+        Err(UnsealError::NeedsKey) => Ok(None),
+        Err(error) => Err(encryption_error(error)),
     }
 }
 
-/// Refuses a completion that names another key than that of its upload. Who keeps the key has to name it where the parts have
-/// agreed on a checksum.
+/// Rejects a completion whose customer key differs from that of the upload. If an SSE-C upload was created with a
+/// checksum algorithm, the completion must include the key.
 ///
-/// [`Scheme::Gcm`] does not store the MD5 of a customer key, so the store must also verify the key itself with [`open_upload`].
-pub fn admit_completion(upload: &Metadata, has_checksum: bool, asked: &Completion) -> Result<(), StoreError> {
-    let seal = Seal::of(upload).map_err(of_upload)?;
+/// [`Scheme::Gcm`] does not store the MD5 of a customer key, so the store must also verify the key itself with
+/// [`open_upload`].
+pub fn admit_completion(upload: &Metadata, has_checksum: bool, completion: &Completion) -> Result<(), StoreError> {
+    let seal = Seal::of(upload).map_err(encryption_error)?;
     let has_md5 = seal.as_ref().is_some_and(|seal| seal.scheme() == Scheme::Ctr);
-    let refused = match (seal.map(|seal| seal.method), &asked.customer_md5) {
-        (Some(Method::Customer { md5 }), Some(sent)) => (has_md5 && md5 != *sent).then_some(Locked::OtherKey),
-        (Some(Method::Customer { .. }), None) => has_checksum.then_some(Locked::NeedsKey),
-        (Some(Method::Cluster | Method::Named { .. }) | None, Some(_)) => Some(Locked::NotApplicable),
+    let error = match (seal.map(|seal| seal.method), &completion.customer_md5) {
+        (Some(Method::Customer { md5 }), Some(sent)) => (has_md5 && md5 != *sent).then_some(UnsealError::OtherKey),
+        (Some(Method::Customer { .. }), None) => has_checksum.then_some(UnsealError::NeedsKey),
+        (Some(Method::Cluster | Method::Named { .. }) | None, Some(_)) => Some(UnsealError::NotApplicable),
         (Some(Method::Cluster | Method::Named { .. }) | None, None) => None,
     };
-    refused.map_or(Ok(()), |locked| Err(of_upload(locked)))
+    error.map_or(Ok(()), |error| Err(encryption_error(error)))
 }
 
-/// What is told about an upload.
-fn of_upload(locked: Locked) -> StoreError {
-    match locked {
-        Locked::NeedsKey => StoreError::InvalidRequest(
+/// Converts a failure to unlock an upload into the error for the client.
+fn encryption_error(error: UnsealError) -> StoreError {
+    match error {
+        UnsealError::NeedsKey => StoreError::InvalidRequest(
             "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate \
              encryption parameters."
                 .to_owned(),
         ),
-        Locked::OtherKey | Locked::NotApplicable | Locked::NoSuchKey(_) => {
-            StoreError::InvalidRequest(locked.to_string())
+        UnsealError::OtherKey | UnsealError::NotApplicable | UnsealError::NoSuchKey(_) => {
+            StoreError::InvalidRequest(error.to_string())
         }
-        Locked::Broken => StoreError::Internal(locked.to_string()),
-        Locked::Store(error) => error,
+        UnsealError::Broken => StoreError::Internal(error.to_string()),
+        UnsealError::Store(error) => error,
     }
 }
 
@@ -348,7 +358,7 @@ mod tests {
         PartInfo::new(number, Timestamp::from_ms(0), &digests)
     }
 
-    fn name(parts: &[PartInfo]) -> Completion {
+    fn completion_of(parts: &[PartInfo]) -> Completion {
         let named = |part: &PartInfo| NamedPart {
             number: part.number,
             etag: part.etag.clone(),
@@ -367,54 +377,60 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whole_checksums_are_those_of_the_bytes() {
+    async fn full_object_checksum_equals_the_checksum_of_the_content() {
         let first = vec![7_u8; 5 << 20];
         let last = b"tail".to_vec();
         let whole = [first.clone(), last.clone()].concat();
         for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
             let upload = upload(Some((algorithm, ChecksumKind::FullObject)));
             let parts = [part(&upload, 2, &first).await, part(&upload, 9, &last).await];
-            let made = try_assemble(&upload, &parts, &name(&parts)).unwrap();
-            assert_eq!(made.checksum.unwrap().value, Checksum::of(algorithm, &whole));
-            assert_eq!(made.size, whole.len() as u64);
-            assert_eq!(made.parts.len(), 2);
-            assert!(made.etag.as_str().ends_with("-2"), "{}", made.etag);
+            let assembly = try_assemble(&upload, &parts, &completion_of(&parts)).unwrap();
+            assert_eq!(assembly.checksum.unwrap().value, Checksum::of(algorithm, &whole));
+            assert_eq!(assembly.size, whole.len() as u64);
+            assert_eq!(assembly.parts.len(), 2);
+            assert!(assembly.etag.as_str().ends_with("-2"), "{}", assembly.etag);
         }
     }
 
     #[tokio::test]
-    async fn composite_checksums_are_those_of_the_checksums() {
+    async fn composite_checksum_hashes_the_part_checksums() {
         let upload = upload(Some((Algorithm::Sha256, ChecksumKind::Composite)));
         let parts = [part(&upload, 1, b"only").await];
-        let made = try_assemble(&upload, &parts, &name(&parts)).unwrap().checksum.unwrap();
+        let checksum = try_assemble(&upload, &parts, &completion_of(&parts))
+            .unwrap()
+            .checksum
+            .unwrap();
         let inner = Checksum::of(Algorithm::Sha256, b"only").to_bytes();
-        assert_eq!(made.value, Checksum::of(Algorithm::Sha256, &inner));
-        assert!(made.to_text(1).ends_with("=-1"));
+        assert_eq!(checksum.value, Checksum::of(Algorithm::Sha256, &inner));
+        assert!(checksum.to_text(1).ends_with("=-1"));
     }
 
-    // The tag of a two-part object as published with the description of the scheme: MD5 over the binary MD5s.
+    // A multipart ETag is the MD5 of the parts' binary MD5s, followed by the number of parts.
     #[tokio::test]
-    async fn the_tag_is_the_md5_of_the_md5s() {
+    async fn multipart_etag_is_the_md5_of_the_part_md5s() {
         let upload = upload(None);
         let parts = [part(&upload, 1, b"hello").await];
-        let made = try_assemble(&upload, &parts, &name(&parts)).unwrap();
+        let assembly = try_assemble(&upload, &parts, &completion_of(&parts)).unwrap();
         let inner = parts[0].etag.md5().unwrap();
         let expected: [u8; 16] = md5::Md5::digest(inner).into();
-        assert_eq!(made.etag, Etag::of_parts(expected, 1));
+        assert_eq!(assembly.etag, Etag::of_parts(expected, 1));
     }
 
     #[tokio::test]
-    async fn wrong_completions_are_told_apart() {
+    async fn each_invalid_completion_has_its_specific_error() {
         let upload = upload(None);
         let stored = [part(&upload, 1, b"small").await, part(&upload, 2, b"last").await];
-        let good = name(&stored[1..]);
+        let good = completion_of(&stored[1..]);
         assert!(try_assemble(&upload, &stored, &good).is_ok());
-        let both = name(&stored);
+        let both = completion_of(&stored);
         let small = StoreError::EntityTooSmall { number: 1, size: 5 };
         assert_eq!(try_assemble(&upload, &stored, &both), Err(small.clone()));
-        let look = |number: u16| stored.iter().find(|part| part.number == number);
-        assert_eq!(assemble(&upload, &both, 6, look), Err(small));
-        assert!(assemble(&upload, &both, 5, look).is_ok(), "the last one may be smaller");
+        let lookup = |number: u16| stored.iter().find(|part| part.number == number);
+        assert_eq!(assemble(&upload, &both, 6, lookup), Err(small));
+        assert!(
+            assemble(&upload, &both, 5, lookup).is_ok(),
+            "the last part may be smaller"
+        );
         let mut reversed = both.clone();
         reversed.parts.reverse();
         assert_eq!(
@@ -449,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_carry_the_checksum_of_the_upload() {
+    fn part_must_use_the_checksum_algorithm_of_its_upload() {
         let upload = upload(Some((Algorithm::Sha1, ChecksumKind::Composite)));
         let mut other = Body::from_bytes("").asking_for(Some(Algorithm::Crc32));
         assert!(matches!(

@@ -8,12 +8,12 @@ use crate::encryption::BodyKey;
 use crate::error::StoreError;
 use crate::object::ObjectInfo;
 
-/// One version of an object, opened for reading. What it reads does not change when the key is written again.
+/// One version of an object, opened for reading. Later writes to the key do not affect it.
 pub trait ObjectReader: Send + Sync + 'static {
-    /// The object without its bytes.
+    /// The attributes of the object.
     fn info(&self) -> &ObjectInfo;
 
-    /// Has what is read from now on be decrypted ([`BodyKey::decrypt`]).
+    /// Makes subsequent reads decrypt the content with `key` ([`BodyKey::decrypt`]).
     fn unlock(&mut self, key: BodyKey);
 
     /// Like [`unlock`](Self::unlock), but fails if the object's attributes cannot be authenticated. Afterwards,
@@ -23,11 +23,12 @@ pub trait ObjectReader: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The bytes in `range`, which lies within the object.
+    /// Streams the bytes in `range`, which must be within the object.
     fn read(self, range: Range<u64>) -> ByteStream;
 }
 
-/// The bytes of an object as a body that a store can write again, for copies that reuse nothing.
+/// Streams an entire object as a body, for a copy that cannot reuse the stored data. The body computes `checksum`, or
+/// else the checksum algorithm of the source.
 pub fn read_whole(source: impl ObjectReader, checksum: Option<Algorithm>) -> Body {
     let algorithm = checksum.or_else(|| source.info().checksum.map(|checksum| checksum.value.algorithm()));
     let size = source.info().size;

@@ -9,50 +9,51 @@ use crate::encryption::{BodyKey, CustomerKey};
 use crate::object::condition::WriteCondition;
 use crate::object::{Metadata, ObjectKey};
 
-/// Who asks for a change, and which attempt of theirs it is.
+/// The caller of a modifying request, and the ID by which retries are recognised.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     /// The key that signed the request.
     pub caller: AccessKey,
-    /// `amz-sdk-invocation-id`: the same for all attempts of one call of an SDK. Chosen by the client: a store derives
-    /// an operation id from it together with caller, bucket, key, condition and digests, never from it alone.
+    /// `amz-sdk-invocation-id`, which is the same for all attempts of one SDK call. Because the client chooses it, a
+    /// store must combine it with the caller, bucket, key, condition and digests to derive an operation ID.
     pub invocation: Option<String>,
 }
 
-/// An object in one piece, as a client wants it written.
+/// A request to write a single-part object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutObject {
-    /// What the client says about it.
+    /// The metadata of the object.
     pub metadata: Metadata,
-    /// When it may be written.
+    /// The precondition.
     pub condition: WriteCondition,
 }
 
-/// A copy, as a client wants it made.
+/// A request to copy an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyObject {
-    /// The metadata of the copy; the front door has resolved `COPY` and `REPLACE`.
+    /// The metadata of the copy. The S3 server has already applied the `COPY` or `REPLACE` directive.
     pub metadata: Metadata,
-    /// When the destination may be written.
+    /// The precondition on the destination.
     pub condition: WriteCondition,
-    /// The checksum the copy is to have; `None` keeps that of the source if the bytes are not read again.
+    /// The checksum algorithm of the copy. With `None`, the copy keeps the source's checksum if the data is reused.
     pub checksum: Option<Algorithm>,
-    /// The key that the copy is encrypted with. What is stored can be reused only if the source has the same, or neither has one.
+    /// The encryption key of the copy. The stored data can be reused only if the source has the same key, or if neither
+    /// is encrypted.
     pub key: Option<BodyKey>,
     /// Whether the copy has the annotations of its source.
     pub annotations: AnnotationDirective,
 }
 
-/// An upload in parts, as a client wants it begun.
+/// A request to initiate a multipart upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewUpload {
-    /// The metadata of the object it will become.
+    /// The metadata of the resulting object.
     pub metadata: Metadata,
-    /// The checksum that its parts will carry.
+    /// The checksum algorithm of the parts, and the checksum type of the object.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
 }
 
-/// A part of an upload, as a client names it.
+/// Identifies a part of a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartTarget {
     /// The key of the upload.
@@ -70,7 +71,7 @@ pub struct CompleteUpload {
     pub upload: UploadId,
     /// The parts and checksums that the client lists.
     pub completion: Completion,
-    /// When the object may be written.
+    /// The precondition.
     pub condition: WriteCondition,
     /// The customer key (SSE-C) of the request.
     pub customer_key: Option<CustomerKey>,
@@ -87,11 +88,11 @@ pub struct PartPage {
     pub rest: Rest,
 }
 
-/// Whether a listing goes on.
+/// Whether more entries follow a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rest {
-    /// This was all.
+    /// This is the last page.
     End,
-    /// There is more.
+    /// Another page follows.
     More,
 }

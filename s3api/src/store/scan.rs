@@ -1,7 +1,7 @@
-//! Ordered scans: the one listing primitive of a store.
+//! Ordered scans, the only listing primitive that a store has to implement.
 //!
-//! A store hands out raw entries in key order. Delimiters, common prefixes, tokens and page sizes are folded over it
-//! once, for every store, by the front door.
+//! A store returns raw entries in key order. The S3 server implements delimiters, common prefixes, continuation tokens
+//! and page limits on top of them, once for all stores.
 
 use std::ops::Bound;
 
@@ -52,94 +52,95 @@ impl BucketScan {
 /// Which objects of a bucket to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
-    /// Only keys that begin with this.
+    /// Only keys that start with this prefix.
     pub prefix: String,
-    /// Only keys on this side of the bound, which need not be a key itself. Compared byte by byte.
+    /// The lower bound in byte order. It need not be an existing key.
     pub from: Bound<String>,
-    /// At most this many entries.
+    /// The maximum number of entries.
     pub limit: usize,
 }
 
-/// Which uploads of a bucket to list, ordered by key and then by upload id.
+/// Which uploads of a bucket to list, ordered by key and then by upload ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadScan {
-    /// Only keys that begin with this.
+    /// Only keys that start with this prefix.
     pub prefix: String,
-    /// Where to begin.
+    /// Where to start.
     pub from: UploadBound,
-    /// At most this many entries.
+    /// The maximum number of entries.
     pub limit: usize,
 }
 
-/// Where a scan of uploads begins.
+/// Where a scan of uploads starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadBound {
-    /// At the uploads of the keys on this side of the bound.
+    /// At the first upload of the first key within the bound.
     Key(Bound<String>),
     /// After this upload.
     After(String, UploadId),
 }
 
-/// Entries in order, and where to go on.
+/// The ordered entries of one scan, and the position at which to resume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T, Position> {
-    /// What was found; may be shorter than the limit, even empty, although more follows.
+    /// The entries. There may be fewer than the limit, or none, even if more follow.
     pub entries: Vec<T>,
-    /// Scan on after this position; `None` if everything has been seen.
+    /// The position after which the next scan starts, or `None` if the scan is complete.
     pub resume: Option<Position>,
 }
 
-/// A page of objects; scan on with `Bound::Excluded(resume)`.
+/// A page of objects. Continue with `Bound::Excluded(resume)`.
 pub type ObjectPage = Page<ListedObject, String>;
 
-/// A page of uploads; scan on with `UploadBound::After`.
+/// A page of uploads. Continue with `UploadBound::After`.
 pub type UploadPage = Page<UploadInfo, (String, UploadId)>;
 
 /// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedObject {
-    /// Its key.
+    /// The key.
     pub key: ObjectKey,
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: Etag,
-    /// When it was written.
+    /// When the object was written.
     pub modified: Timestamp,
-    /// The algorithm and kind of its checksum.
+    /// The checksum algorithm and type.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// Its storage class, unless it is [`STANDARD`](crate::object::STANDARD).
+    /// The storage class, unless it is [`STANDARD`](crate::object::STANDARD).
     pub storage_class: Option<String>,
 }
 
-/// Names an upload in parts; opaque to clients, and ordered.
+/// The ID of a multipart upload. IDs are ordered, and opaque to clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct UploadId(pub String);
 
-/// An upload in parts that has been started and not finished.
+/// A multipart upload that is in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadInfo {
     /// The key that the object will have.
     pub key: ObjectKey,
-    /// Its identity.
+    /// The upload ID.
     pub id: UploadId,
-    /// When it was started.
+    /// When the upload was initiated.
     pub initiated: Timestamp,
-    /// The checksum that was agreed on.
+    /// The checksum algorithm and type with which the upload was initiated.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// The storage class that the object will have, unless it is [`STANDARD`](crate::object::STANDARD).
     pub storage_class: Option<String>,
-    /// Who started it.
+    /// The access key that initiated the upload.
     #[serde(skip)]
     pub initiator: Option<AccessKey>,
-    /// Who will own the object, if not the owner of the bucket ([`access::owner_of`](crate::access::owner_of)).
+    /// The owner of the resulting object, unless that is the bucket owner
+    /// ([`access::owner_of`](crate::access::owner_of)).
     #[serde(skip)]
     pub owner: Option<AccessKey>,
 }
 
 impl Scan {
-    /// Whether `key` is one of those that are asked for.
-    pub fn wants(&self, key: &str) -> bool {
+    /// Whether `key` has the prefix and is within the bound.
+    pub fn matches(&self, key: &str) -> bool {
         let after = match &self.from {
             Bound::Unbounded => true,
             Bound::Included(from) => key >= from.as_str(),
@@ -147,11 +148,16 @@ impl Scan {
         };
         after && key.starts_with(&self.prefix)
     }
+
+    #[doc(hidden)]
+    pub fn wants(&self, key: &str) -> bool {
+        self.matches(key)
+    }
 }
 
 impl UploadScan {
-    /// Whether the upload `id` of `key` is one of those that are asked for.
-    pub fn wants(&self, key: &str, id: &UploadId) -> bool {
+    /// Whether the upload `id` of `key` has the prefix and is within the bound.
+    pub fn matches(&self, key: &str, id: &UploadId) -> bool {
         let after = match &self.from {
             UploadBound::Key(Bound::Unbounded) => true,
             UploadBound::Key(Bound::Included(from)) => key >= from.as_str(),
@@ -159,5 +165,10 @@ impl UploadScan {
             UploadBound::After(from, upload) => (key, id) > (from.as_str(), upload),
         };
         after && key.starts_with(&self.prefix)
+    }
+
+    #[doc(hidden)]
+    pub fn wants(&self, key: &str, id: &UploadId) -> bool {
+        self.matches(key, id)
     }
 }

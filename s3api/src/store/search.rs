@@ -9,7 +9,7 @@ use crate::error::StoreError;
 use crate::object::{Metadata, Timestamp};
 use crate::query::{Attributes, Filter, user_metadata_name};
 
-/// The objects that one call of the default search examines.
+/// The maximum number of objects that one call of the default search examines.
 const EXAMINED_MAX_OBJECTS: usize = 1000;
 
 /// Which objects of a bucket to find.
@@ -84,7 +84,7 @@ impl Attributes for FoundObject {
 }
 
 /// The default of [`ObjectStore::search`]: scans one page, and reads the metadata of each object.
-pub(super) async fn by_heads<S: ObjectStore + ?Sized>(
+pub(super) async fn scan_and_filter<S: ObjectStore + ?Sized>(
     store: &S,
     bucket: &BucketInfo,
     search: Search,

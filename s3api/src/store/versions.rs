@@ -1,18 +1,18 @@
 //! The requests and results of operations on object versions.
 //!
-//! * A read without a version ID addresses the current version. If that is a delete marker, the read fails with
+//! - A read without a version ID addresses the current version. If that is a delete marker, the read fails with
 //!   [`StoreError::DeleteMarker`], and so does a read of a delete marker by its ID. Write conditions and
 //!   [`ObjectStore::scan`] treat such a key as missing.
-//! * A version ID that the store could not have generated fails with [`StoreError::InvalidVersionId`]. Any other ID that the
-//!   key does not have fails with [`StoreError::NoSuchVersion`], except that deleting it succeeds.
-//! * A bucket that has any version or delete marker is not empty.
+//! - A version ID that the store could not have generated fails with [`StoreError::InvalidVersionId`]. Any other ID
+//!   that the key does not have fails with [`StoreError::NoSuchVersion`], except that deleting it succeeds.
+//! - A bucket that has any version or delete marker is not empty.
 
 use std::future::Future;
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::listing::{Entry, Fold, Listed, Listing, Query};
+use super::listing::{Entry, Listed, Listing, ListingBuilder, Query};
 use super::scan::{ListedObject, Page, Scan, UploadBound, UploadId};
 use super::{ObjectStore, Origin};
 use crate::bucket::BucketInfo;
@@ -34,10 +34,12 @@ pub struct ObjectVersion<'a> {
 /// A request to delete an object or one of its versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteObject {
-    /// The version or delete marker to remove permanently. Without it, a bucket that has ever had versioning gets a delete
-    /// marker, even if the key does not exist. While versioning is suspended, that marker replaces the null version.
+    /// The version or delete marker to remove permanently. Without it, a bucket that has ever had versioning gets a
+    /// delete marker, even if the key does not exist. While versioning is suspended, that marker replaces the null
+    /// version.
     pub version: Option<VersionId>,
-    /// Evaluated on the addressed version: the one with the ID, or else the current one. A delete marker counts as missing.
+    /// Evaluated on the addressed version: the one with the ID, or else the current one. A delete marker counts as
+    /// missing.
     pub condition: WriteCondition,
     /// The retention that the request overrides.
     pub bypass: Bypass,
@@ -84,17 +86,17 @@ pub enum VersionBound {
     /// At the newest version of the first key within the bound.
     Key(Bound<String>),
     /// After this version of this key. The version may have been deleted since it was listed, because clients empty a
-    /// bucket page by page; the scan must then neither skip older versions of the key nor repeat newer ones. The ID `null` does
-    /// not contain a position, so a store that no longer knows the position continues with the next key. [`list_version_page`]
-    /// avoids that case.
+    /// bucket page by page; the scan must then neither skip older versions of the key nor repeat newer ones. The ID
+    /// `null` does not contain a position, so a store that no longer knows the position continues with the next key.
+    /// [`list_version_page`] avoids that case.
     After(String, VersionId),
 }
 
 /// A page of versions. It may be short or empty and still have a position at which to resume.
 pub type VersionPage = Page<ListedVersion, VersionBound>;
 
-/// Lists versions and delete markers with [`Query::delimiter`] applied. Build [`Query::from`] from a [`VersionBound`] with
-/// `into`.
+/// Lists versions and delete markers with [`Query::delimiter`] applied. Build [`Query::from`] from a [`VersionBound`]
+/// with `into`.
 pub async fn list_versions<S: ObjectStore>(
     store: &S,
     bucket: &BucketInfo,
@@ -103,15 +105,15 @@ pub async fn list_versions<S: ObjectStore>(
     Ok(list_version_page(store, bucket, query).await?.0)
 }
 
-/// Like [`list_versions`]. Also returns the position after a truncated page, which stays valid if versions on the page are
-/// deleted or replaced.
+/// Like [`list_versions`]. Also returns the position after a truncated page, which stays valid if versions on the page
+/// are deleted or replaced.
 pub async fn list_version_page<S: ObjectStore>(
     store: &S,
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
-    let mut fold = Fold::new(query);
-    while let Some((prefix, from, limit)) = fold.wants() {
+    let mut builder = ListingBuilder::new(query);
+    while let Some((prefix, from, limit)) = builder.next_scan() {
         let from = match from {
             UploadBound::Key(bound) => VersionBound::Key(bound),
             UploadBound::After(key, UploadId(id)) => {
@@ -119,15 +121,15 @@ pub async fn list_version_page<S: ObjectStore>(
             }
         };
         let page = store.scan_versions(bucket, VersionScan { prefix, from, limit }).await?;
-        fold.take(Page {
+        builder.add_page(Page {
             entries: page.entries,
             resume: page.resume.map(UploadBound::from),
         });
     }
-    let next = fold
+    let next = builder
         .boundary()
         .map(|(last, following)| position_between(store, last, following));
-    Ok((fold.finish(), next))
+    Ok((builder.finish(), next))
 }
 
 fn position_between<S: ObjectStore>(

@@ -1,36 +1,36 @@
-//! Bodies in every coding, and what becomes of those that are not what they claim.
+//! Request bodies in every encoding, and the rejection of bodies that do not match their signature, checksum or length.
 
 use tokio::io::AsyncWriteExt;
 use trellis_s3api::checksum::{Algorithm, Checksum};
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 
-use crate::common::{Answer, Call, Server};
+use crate::common::{Request, Response, Server};
 
 const SIGNED: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 const SIGNED_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
 const UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
-fn put(body: impl Into<Vec<u8>>) -> Call {
-    Call::new("PUT", "/bucket/key").body(body)
+fn put(body: impl Into<Vec<u8>>) -> Request {
+    Request::new("PUT", "/bucket/key").body(body)
 }
 
 fn large() -> Vec<u8> {
     (0..300_000_u32).flat_map(|n| n.to_le_bytes()).collect()
 }
 
-/// The key must not have been written.
-async fn nothing_stored(server: &Server) {
+/// Asserts that the object `key` does not exist.
+async fn assert_nothing_stored(server: &Server) {
     server.get("/bucket/key").await.expect(404, "NoSuchKey");
 }
 
 #[tokio::test]
-async fn every_coding_brings_the_same_bytes() {
+async fn every_body_encoding_stores_the_same_bytes() {
     let server = Server::start().await;
     let body = large();
     let crc = Checksum::of(Algorithm::Crc32, &body).to_base64();
     let sha = Checksum::of(Algorithm::Sha256, &body).to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
-    let calls = [
+    let requests = [
         put(&*body),
         put(&*body).hash("UNSIGNED-PAYLOAD"),
         put(&*body)
@@ -46,13 +46,13 @@ async fn every_coding_brings_the_same_bytes() {
             .hash(UNSIGNED_TRAILER)
             .chunked(&server, 100_000, Some(("x-amz-checksum-sha256", &sha))),
     ];
-    for (place, call) in calls.into_iter().enumerate() {
-        let answer = call.send(&server).await;
-        assert_eq!(answer.status, 200, "{place}: {}", answer.text());
+    for (index, request) in requests.into_iter().enumerate() {
+        let response = request.send(&server).await;
+        assert_eq!(response.status, 200, "{index}: {}", response.text());
         let got = server.get("/bucket/key").await;
-        assert_eq!(got.body.len(), body.len(), "{place}");
-        assert!(got.body == body, "{place}");
-        assert_eq!(got.header("content-encoding"), None, "{place}");
+        assert_eq!(got.body.len(), body.len(), "{index}");
+        assert!(got.body == body, "{index}");
+        assert_eq!(got.header("content-encoding"), None, "{index}");
         server.delete("/bucket/key").await.expect(204, "");
     }
     for coding in [SIGNED, UNSIGNED_TRAILER] {
@@ -67,19 +67,20 @@ async fn every_coding_brings_the_same_bytes() {
 }
 
 #[tokio::test]
-async fn framing_is_never_content() {
+async fn chunk_framing_is_never_stored_as_content() {
     let server = Server::start().await;
     let crc = Checksum::of(Algorithm::Crc32, b"hello").to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
     let framed = |trailer| put("hello").hash("UNSIGNED-PAYLOAD").chunked(&server, 3, trailer);
-    let without = |header: &'static str| move |call: &mut Call| call.headers.retain(|(name, _)| name != header);
+    let without =
+        |header: &'static str| move |request: &mut Request| request.headers.retain(|(name, _)| name != header);
     let compressed = framed(None).with(without("content-encoding"));
     let decoded = [
         (framed(None), None),
         (framed(trailer), None),
         (framed(None).with(without("content-encoding")), None),
-        // A body that is as long as its content has no frames, no matter what its headers call it.
-        (framed(None).with(|call| call.body = b"hello".to_vec()), None),
+        // A body whose length equals its decoded length is not framed, whatever its headers claim.
+        (framed(None).with(|request| request.body = b"hello".to_vec()), None),
         (
             compressed.clone().header("content-encoding", "AWS-Chunked, gzip"),
             Some("gzip"),
@@ -91,31 +92,31 @@ async fn framing_is_never_content() {
             Some("gzip"),
         ),
     ];
-    for (place, (call, coding)) in decoded.into_iter().enumerate() {
-        call.send(&server).await.expect(200, "");
+    for (index, (request, coding)) in decoded.into_iter().enumerate() {
+        request.send(&server).await.expect(200, "");
         let got = server.get("/bucket/key").await;
         assert_eq!(
             (got.text().as_str(), got.header("content-encoding")),
             ("hello", coding),
-            "{place}"
+            "{index}"
         );
         server.delete("/bucket/key").await.expect(204, "");
     }
-    let hash = |call: Call| {
-        let hash = hex_sha256(&call.body);
-        call.hash(&hash)
+    let hash = |request: Request| {
+        let hash = hex_sha256(&request.body);
+        request.hash(&hash)
     };
     hash(framed(None)).send(&server).await.expect(400, "InvalidRequest");
-    let unmeasured = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 3, None);
-    let unmeasured = unmeasured.with(without("x-amz-decoded-content-length"));
-    unmeasured.send(&server).await.expect(411, "MissingContentLength");
+    let without_length = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 3, None);
+    let without_length = without_length.with(without("x-amz-decoded-content-length"));
+    without_length.send(&server).await.expect(411, "MissingContentLength");
     framed(None)
-        .with(|call| call.body = b"hello\r\nworld\r\n".to_vec())
+        .with(|request| request.body = b"hello\r\nworld\r\n".to_vec())
         .send(&server)
         .await
         .expect(400, "InvalidRequest");
-    nothing_stored(&server).await;
-    // There is no framing around nothing.
+    assert_nothing_stored(&server).await;
+    // An empty body is not framed.
     for hash in ["UNSIGNED-PAYLOAD", &hex_sha256(b"")] {
         let empty = put("").hash(hash).header("content-encoding", "aws-chunked");
         empty.send(&server).await.expect(200, "");
@@ -123,9 +124,9 @@ async fn framing_is_never_content() {
     }
 }
 
-/// Copied with its metadata, from a store that kept the coding of its upload.
+/// Clients send this header when they copy metadata from a store that kept `aws-chunked` as the object's encoding.
 #[tokio::test]
-async fn the_name_of_the_coding_alone_frames_nothing() {
+async fn aws_chunked_header_alone_does_not_enable_decoding() {
     let server = Server::start().await;
     for hash in ["UNSIGNED-PAYLOAD", &hex_sha256(b"hello")] {
         let copied = put("hello").hash(hash).header("content-encoding", "aws-chunked");
@@ -139,9 +140,9 @@ async fn the_name_of_the_coding_alone_frames_nothing() {
 #[tokio::test]
 async fn altered_bodies_are_not_stored() {
     let server = Server::start().await;
-    let flip = |call: &mut Call| {
-        let middle = call.body.len() / 2;
-        call.body[middle] ^= 1;
+    let flip = |request: &mut Request| {
+        let middle = request.body.len() / 2;
+        request.body[middle] ^= 1;
     };
     let crc = Checksum::of(Algorithm::Crc32, &large()).to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
@@ -167,10 +168,10 @@ async fn altered_bodies_are_not_stored() {
             "BadDigest",
         ),
     ];
-    for (call, code) in altered {
+    for (request, code) in altered {
         let status = if code == "SignatureDoesNotMatch" { 403 } else { 400 };
-        call.with(flip).send(&server).await.expect(status, code);
-        nothing_stored(&server).await;
+        request.with(flip).send(&server).await.expect(status, code);
+        assert_nothing_stored(&server).await;
     }
     let md5 = |value: &str| put("hello").header("content-md5", value);
     md5("AAAAAAAAAAAAAAAAAAAAAA==")
@@ -178,7 +179,7 @@ async fn altered_bodies_are_not_stored() {
         .await
         .expect(400, "BadDigest");
     md5("nonsense").send(&server).await.expect(400, "InvalidDigest");
-    nothing_stored(&server).await;
+    assert_nothing_stored(&server).await;
     md5("XUFAKrxLKna5cZ2REBfFkg==").send(&server).await.expect(200, "");
 }
 
@@ -192,7 +193,9 @@ async fn trailers_must_be_signed_and_present() {
     let crc = Checksum::of(Algorithm::Crc32, b"hello").to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
     let swap = |from: &'static str, to: &'static str| {
-        move |call: &mut Call| call.body = String::from_utf8_lossy(&call.body).replace(from, to).into_bytes()
+        move |request: &mut Request| {
+            request.body = String::from_utf8_lossy(&request.body).replace(from, to).into_bytes()
+        }
     };
     let signed = || put("hello").hash(SIGNED_TRAILER).chunked(&server, 10, trailer);
     signed()
@@ -221,53 +224,55 @@ async fn trailers_must_be_signed_and_present() {
         .send(&server)
         .await
         .expect(400, "InvalidRequest");
-    let promised = put("hello").header("x-amz-sdk-checksum-algorithm", "CRC32");
-    promised.send(&server).await.expect(400, "InvalidRequest");
-    nothing_stored(&server).await;
+    let without_checksum = put("hello").header("x-amz-sdk-checksum-algorithm", "CRC32");
+    without_checksum.send(&server).await.expect(400, "InvalidRequest");
+    assert_nothing_stored(&server).await;
 }
 
 #[tokio::test]
-async fn bodies_that_stop_short_are_not_stored() {
+async fn truncated_bodies_are_not_stored() {
     let server = Server::start().await;
-    let calls = [
+    let requests = [
         put(large()),
         put(large()).hash("UNSIGNED-PAYLOAD"),
         put(large()).hash(SIGNED).chunked(&server, 65_536, None),
         put(large()).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, None),
     ];
-    for call in calls {
-        let bytes = call.bytes(&server.address.to_string());
+    for request in requests {
+        let bytes = request.bytes(&server.address.to_string());
         let mut stream = server.connect().await;
         stream.write_all(&bytes[..bytes.len() - 10]).await.unwrap();
         stream.shutdown().await.unwrap();
-        // The server sees the end of the connection; everything that it says, it says before it closes its side.
+        // The server has finished with the request by the time that it closes its side of the connection.
         let mut rest = Vec::new();
         let _ = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut rest).await;
-        nothing_stored(&server).await;
+        assert_nothing_stored(&server).await;
     }
-    // A chunked body that is complete on the wire and still lacks its last chunk.
+    // The HTTP body is complete, but its final `aws-chunked` chunk is missing.
     let cut = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
-    cut.with(|call| call.body.truncate(10))
+    cut.with(|request| request.body.truncate(10))
         .send(&server)
         .await
         .expect(400, "IncompleteBody");
     let long = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
-    let short = |call: &mut Call| {
-        call.headers.retain(|(name, _)| name != "x-amz-decoded-content-length");
-        *call = call.clone().header("x-amz-decoded-content-length", "4");
+    let short = |request: &mut Request| {
+        request
+            .headers
+            .retain(|(name, _)| name != "x-amz-decoded-content-length");
+        *request = request.clone().header("x-amz-decoded-content-length", "4");
     };
     long.with(short).send(&server).await.expect(400, "IncompleteBody");
-    nothing_stored(&server).await;
+    assert_nothing_stored(&server).await;
 }
 
 #[tokio::test]
-async fn lengths_must_be_known_and_sensible() {
+async fn missing_or_invalid_lengths_are_rejected() {
     let server = Server::start().await;
     let unknown = put("0\r\n\r\n")
         .hash("UNSIGNED-PAYLOAD")
         .header("transfer-encoding", "chunked");
     unknown.send(&server).await.expect(411, "MissingContentLength");
-    // A terabyte is refused before any of it is read.
+    // A body of 1 TiB is rejected before any of it is read.
     let huge = put("")
         .hash("UNSIGNED-PAYLOAD")
         .header("content-length", "1099511627776");
@@ -277,15 +282,15 @@ async fn lengths_must_be_known_and_sensible() {
         .send(&server)
         .await
         .expect(411, "MissingContentLength");
-    let odd = put("0\r\n\r\n")
+    let invalid = put("0\r\n\r\n")
         .hash(UNSIGNED_TRAILER)
         .header("x-amz-decoded-content-length", "-1");
-    odd.send(&server).await.expect(400, "InvalidArgument");
-    nothing_stored(&server).await;
+    invalid.send(&server).await.expect(400, "InvalidArgument");
+    assert_nothing_stored(&server).await;
 }
 
 #[tokio::test]
-async fn the_largest_batch_of_deletions_is_reported_whole_and_one_more_key_is_rejected() {
+async fn batch_delete_reports_1000_keys_and_rejects_1001() {
     let server = Server::start().await;
     let keys: Vec<String> = (0..1001).map(|number| format!("{number:01024}")).collect();
     let delete = |keys: &[String]| {
@@ -293,7 +298,7 @@ async fn the_largest_batch_of_deletions_is_reported_whole_and_one_more_key_is_re
             .iter()
             .map(|key| format!("<Object><Key>{key}</Key></Object>"))
             .collect();
-        Call::new("POST", "/bucket?delete").body(format!("<Delete>{objects}</Delete>"))
+        Request::new("POST", "/bucket?delete").body(format!("<Delete>{objects}</Delete>"))
     };
     let report = delete(&keys[..1000]).send(&server).await;
     assert!(report.status == 200 && report.elements("Key") == keys[..1000]);
@@ -303,24 +308,24 @@ async fn the_largest_batch_of_deletions_is_reported_whole_and_one_more_key_is_re
 }
 
 #[tokio::test]
-async fn documents_are_limited_and_checked() {
-    let server = Server::start_with(FrontDoorConfig {
+async fn oversized_malformed_or_corrupt_xml_is_rejected() {
+    let server = Server::start_with(S3ServerConfig {
         xml_max_bytes: 1000,
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     })
     .await;
     server.put("/bucket", "").await.expect(200, "");
-    let delete = |body: &str| Call::new("POST", "/bucket?delete").body(body);
+    let delete = |body: &str| Request::new("POST", "/bucket?delete").body(body);
     delete(&"x".repeat(1001))
         .send(&server)
         .await
         .expect(400, "MaxMessageLengthExceeded");
-    let endless = Call::new("POST", "/bucket?delete")
+    let endless = Request::new("POST", "/bucket?delete")
         .hash("UNSIGNED-PAYLOAD")
         .header("transfer-encoding", "chunked");
     let endless = endless.body(format!("7d0\r\n{}\r\n0\r\n\r\n", "x".repeat(2000)));
     endless.send(&server).await.expect(400, "MaxMessageLengthExceeded");
-    for odd in [
+    for invalid in [
         "",
         "<",
         "<Delete>",
@@ -329,7 +334,7 @@ async fn documents_are_limited_and_checked() {
         "\u{0}",
         "<Delete><Object></Object></Delete>",
     ] {
-        delete(odd).send(&server).await.expect(400, "MalformedXML");
+        delete(invalid).send(&server).await.expect(400, "MalformedXML");
     }
     let good = "<Delete><Object><Key>a</Key></Object></Delete>";
     delete(good).send(&server).await.expect(200, "");
@@ -351,10 +356,10 @@ async fn documents_are_limited_and_checked() {
 }
 
 #[tokio::test]
-async fn silent_clients_are_not_waited_for() {
-    let config = FrontDoorConfig {
+async fn stalled_body_times_out() {
+    let config = S3ServerConfig {
         body_idle_timeout_ms: 50,
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;
     server.put("/bucket", "").await.expect(200, "");
@@ -363,6 +368,6 @@ async fn silent_clients_are_not_waited_for() {
         .bytes(&server.address.to_string());
     let mut stream = server.connect().await;
     stream.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
-    Answer::read(&mut stream).await.expect(400, "RequestTimeout");
-    nothing_stored(&server).await;
+    Response::read(&mut stream).await.expect(400, "RequestTimeout");
+    assert_nothing_stored(&server).await;
 }

@@ -1,4 +1,5 @@
-//! A front door on a store in memory, and a client that can say anything: it writes the bytes of a request itself.
+//! The shared fixtures: an S3 server on an in-memory store, and a client that writes raw HTTP, so that it can also send
+//! malformed requests.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,11 +11,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use trellis_s3api::bucket::BucketCreation;
-use trellis_s3api::front::{FrontDoor, FrontDoorConfig, WallTime};
+use trellis_s3api::front::{S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::object::hex;
 use trellis_s3api::store::memory::MemoryStore;
 
-/// The clock of the server stands still at this moment: 2013-05-24 00:00:00.
+/// The fixed time of the server's clock: 2013-05-24 00:00:00 UTC.
 pub(crate) const NOW: i64 = 1_369_353_600;
 pub(crate) const NOW_COMPACT: &str = "20130524T000000Z";
 pub(crate) const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -30,7 +31,7 @@ pub(crate) enum Service {
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    pub(crate) door: FrontDoor<MemoryStore>,
+    pub(crate) api: S3Server<MemoryStore>,
     stop: Option<oneshot::Sender<()>>,
     task: JoinHandle<()>,
 }
@@ -38,31 +39,31 @@ pub(crate) struct Server {
 impl Server {
     /// A server with a bucket named `bucket`.
     pub(crate) async fn start() -> Server {
-        let server = Server::start_with(FrontDoorConfig::default()).await;
+        let server = Server::start_with(S3ServerConfig::default()).await;
         assert_eq!(server.put("/bucket", "").await.status, 200);
         server
     }
 
-    pub(crate) async fn start_with(config: FrontDoorConfig) -> Server {
+    pub(crate) async fn start_with(config: S3ServerConfig) -> Server {
         let store = MemoryStore::new().with_key(KEY, SECRET);
         store.add_key(GUEST, SECRET, BucketCreation::Denied);
-        let config = FrontDoorConfig {
+        let config = S3ServerConfig {
             clock: Arc::new(|| WallTime::from_seconds(NOW)),
             ..config
         };
-        Server::listen(FrontDoor::new(store, config), Service::S3).await
+        Server::listen(S3Server::new(store, config), Service::S3).await
     }
 
     /// A K2V server for the same store.
     pub(crate) async fn k2v(&self) -> Server {
-        Server::listen(self.door.clone(), Service::K2v).await
+        Server::listen(self.api.clone(), Service::K2v).await
     }
 
-    async fn listen(door: FrontDoor<MemoryStore>, service: Service) -> Server {
+    async fn listen(api: S3Server<MemoryStore>, service: Service) -> Server {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
-        let serving = door.clone();
+        let serving = api.clone();
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
         let task = tokio::spawn(async move {
             let shutdown = async { _ = stopped.await };
@@ -73,20 +74,20 @@ impl Server {
         });
         Server {
             address,
-            door,
+            api,
             stop: Some(stop),
             task,
         }
     }
 
-    /// Stops the server in an orderly way and waits for its end.
+    /// Shuts the server down gracefully, and waits until it has stopped.
     pub(crate) async fn stop(mut self) {
-        self.begin_to_stop();
+        self.start_shutdown();
         self.task.await.unwrap();
     }
 
-    /// Tells the server to stop.
-    pub(crate) fn begin_to_stop(&mut self) {
+    /// Starts a graceful shutdown without waiting for it.
+    pub(crate) fn start_shutdown(&mut self) {
         self.stop.take().unwrap().send(()).unwrap();
     }
 
@@ -94,34 +95,34 @@ impl Server {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    pub(crate) async fn put(&self, path: &str, body: impl Into<Vec<u8>>) -> Answer {
-        Call::new("PUT", path).body(body).send(self).await
+    pub(crate) async fn put(&self, path: &str, body: impl Into<Vec<u8>>) -> Response {
+        Request::new("PUT", path).body(body).send(self).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
-        Call::new("GET", path).send(self).await
+    pub(crate) async fn get(&self, path: &str) -> Response {
+        Request::new("GET", path).send(self).await
     }
 
-    pub(crate) async fn head(&self, path: &str) -> Answer {
-        Call::new("HEAD", path).send(self).await
+    pub(crate) async fn head(&self, path: &str) -> Response {
+        Request::new("HEAD", path).send(self).await
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
-        Call::new("DELETE", path).send(self).await
+    pub(crate) async fn delete(&self, path: &str) -> Response {
+        Request::new("DELETE", path).send(self).await
     }
 
-    pub(crate) async fn post(&self, path: &str, body: impl Into<Vec<u8>>) -> Answer {
-        Call::new("POST", path).body(body).send(self).await
+    pub(crate) async fn post(&self, path: &str, body: impl Into<Vec<u8>>) -> Response {
+        Request::new("POST", path).body(body).send(self).await
     }
 }
 
-/// A request in the making. It is signed when it is sent, unless it is anonymous.
+/// A request builder. The request is signed when it is sent, unless it is anonymous.
 #[derive(Clone)]
-pub(crate) struct Call {
+pub(crate) struct Request {
     pub(crate) method: String,
     pub(crate) path: String,
     pub(crate) headers: Vec<(String, String)>,
-    /// Sent but not signed.
+    /// Headers that are sent but not signed.
     pub(crate) unsigned: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
     pub(crate) hash: Option<String>,
@@ -135,9 +136,9 @@ pub(crate) struct Call {
     pub(crate) anonymous: bool,
 }
 
-impl Call {
-    pub(crate) fn new(method: &str, path: &str) -> Call {
-        Call {
+impl Request {
+    pub(crate) fn new(method: &str, path: &str) -> Request {
+        Request {
             method: method.to_owned(),
             path: path.to_owned(),
             headers: Vec::new(),
@@ -154,33 +155,33 @@ impl Call {
         }
     }
 
-    pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Call {
+    pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Request {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
-    pub(crate) fn unsigned(mut self, name: &str, value: impl Into<String>) -> Call {
+    pub(crate) fn unsigned(mut self, name: &str, value: impl Into<String>) -> Request {
         self.unsigned.push((name.to_owned(), value.into()));
         self
     }
 
-    pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Call {
+    pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Request {
         self.body = body.into();
         self
     }
 
-    /// What to put in place of the hash of the body.
-    pub(crate) fn hash(mut self, hash: &str) -> Call {
+    /// Sets the payload hash, which by default is the SHA-256 of the body.
+    pub(crate) fn hash(mut self, hash: &str) -> Request {
         self.hash = Some(hash.to_owned());
         self
     }
 
-    pub(crate) fn anonymous(mut self) -> Call {
+    pub(crate) fn anonymous(mut self) -> Request {
         self.anonymous = true;
         self
     }
 
-    pub(crate) fn with(mut self, change: impl FnOnce(&mut Call)) -> Call {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Request)) -> Request {
         change(&mut self);
         self
     }
@@ -219,7 +220,7 @@ impl Call {
         self.sign_text(&format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", self.date, self.scope()))
     }
 
-    /// All headers in order, with the signature; also the signature by itself.
+    /// Returns all headers to send, including `authorization`, and the signature.
     pub(crate) fn signed(&self, host: &str) -> (Vec<(String, String)>, String) {
         let mut headers: Vec<(String, String)> = self
             .headers
@@ -247,8 +248,8 @@ impl Call {
         (headers, signature)
     }
 
-    /// The same request with its signature in the query.
-    pub(crate) fn presigned(mut self, server: &Server, expires_seconds: i64) -> Call {
+    /// Turns the request into a presigned one, with its signature in the query string.
+    pub(crate) fn presigned(mut self, server: &Server, expires_seconds: i64) -> Request {
         let headers = vec![("host".to_owned(), server.address.to_string())];
         let separator = if self.path.contains('?') { '&' } else { '?' };
         let credential = format!("{}/{}", self.key, self.scope()).replace('/', "%2F");
@@ -262,8 +263,8 @@ impl Call {
         self.anonymous()
     }
 
-    /// The body in chunks, signed if the payload hash says so, with `trailer` behind the last one.
-    pub(crate) fn chunked(mut self, server: &Server, chunk: usize, trailer: Option<(&str, &str)>) -> Call {
+    /// Encodes the body as `aws-chunked`, followed by `trailer`. The chunks are signed if the payload hash requires it.
+    pub(crate) fn chunked(mut self, server: &Server, chunk_size: usize, trailer: Option<(&str, &str)>) -> Request {
         let signed = self
             .hash
             .as_ref()
@@ -275,9 +276,9 @@ impl Call {
             self = self.header("x-amz-trailer", name);
         }
         let mut previous = self.signed(&server.address.to_string()).1;
-        let pieces = body.chunks(chunk).chain(std::iter::once(&body[..0]));
-        for piece in pieces {
-            let (empty, hash) = (hex(&Sha256::digest(b"")), hex(&Sha256::digest(piece)));
+        let chunks = body.chunks(chunk_size).chain(std::iter::once(&body[..0]));
+        for chunk in chunks {
+            let (empty, hash) = (hex(&Sha256::digest(b"")), hex(&Sha256::digest(chunk)));
             let text = format!(
                 "AWS4-HMAC-SHA256-PAYLOAD\n{}\n{}\n{previous}\n{empty}\n{hash}",
                 self.date,
@@ -290,10 +291,10 @@ impl Call {
                 String::new()
             };
             self.body
-                .extend_from_slice(format!("{:x}{extension}\r\n", piece.len()).as_bytes());
-            self.body.extend_from_slice(piece);
+                .extend_from_slice(format!("{:x}{extension}\r\n", chunk.len()).as_bytes());
+            self.body.extend_from_slice(chunk);
             self.body
-                .extend_from_slice(if piece.is_empty() { b"" } else { b"\r\n" });
+                .extend_from_slice(if chunk.is_empty() { b"" } else { b"\r\n" });
         }
         if let Some((name, value)) = trailer {
             let line = format!("{name}:{value}");
@@ -314,7 +315,7 @@ impl Call {
         self
     }
 
-    /// The bytes of the request, with `content-length` unless one is given.
+    /// Serialises the request. Adds `content-length` unless that header or `transfer-encoding` is set.
     pub(crate) fn bytes(&self, host: &str) -> Vec<u8> {
         let (headers, _) = self.signed(host);
         let mut text = format!("{} {} HTTP/1.1\r\n", self.method, self.path);
@@ -328,12 +329,12 @@ impl Call {
         [format!("{text}\r\n").into_bytes(), self.body.clone()].concat()
     }
 
-    pub(crate) async fn send(self, server: &Server) -> Answer {
+    pub(crate) async fn send(self, server: &Server) -> Response {
         let mut stream = server.connect().await;
-        let call = self.unsigned("connection", "close");
-        // The server may answer and close before it has read everything.
-        let _ = stream.write_all(&call.bytes(&server.address.to_string())).await;
-        Answer::read(&mut stream).await
+        let request = self.unsigned("connection", "close");
+        // The server may respond and close the connection before it has read the entire request.
+        let _ = stream.write_all(&request.bytes(&server.address.to_string())).await;
+        Response::read(&mut stream).await
     }
 }
 
@@ -345,7 +346,7 @@ fn names(headers: &[(String, String)]) -> String {
         .join(";")
 }
 
-/// The query sorted by name; the tests write it in its canonical coding already.
+/// The query string, sorted by name. Tests must write it with canonical percent-encoding.
 fn canonical_query(path: &str) -> String {
     let query = path.split_once('?').map_or("", |(_, query)| query);
     let mut pairs: Vec<String> = query
@@ -372,24 +373,24 @@ fn hmac(key: &[u8], text: &[u8]) -> Vec<u8> {
         .to_vec()
 }
 
-/// A response.
+/// A parsed HTTP response.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-impl Answer {
-    /// Reads to the end of the connection.
-    pub(crate) async fn read(stream: &mut TcpStream) -> Answer {
+impl Response {
+    /// Reads a response that ends when the server closes the connection.
+    pub(crate) async fn read(stream: &mut TcpStream) -> Response {
         let mut bytes = Vec::new();
-        // A reset behind the answer does not concern us.
+        // A connection reset after the response is harmless.
         let _ = stream.read_to_end(&mut bytes).await;
-        Answer::parse(&bytes)
+        Response::parse(&bytes)
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Answer {
+    pub(crate) fn parse(bytes: &[u8]) -> Response {
         let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
         let end = end.unwrap_or_else(|| panic!("no response: {:?}", String::from_utf8_lossy(bytes)));
         let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
@@ -399,7 +400,7 @@ impl Answer {
         let headers = headers
             .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
             .collect();
-        Answer {
+        Response {
             status,
             headers,
             body: bytes[end + 4..].to_vec(),
@@ -417,7 +418,7 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The text of an element of the document.
+    /// The content of the first XML element with this name.
     pub(crate) fn element(&self, name: &str) -> Option<String> {
         let text = self.text();
         let (_, rest) = text.split_once(&format!("<{name}>"))?;

@@ -1,17 +1,17 @@
-//! Uploads by forms in a browser.
+//! Browser form uploads (`PostObject`).
 
 use base64_simd::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use tokio::io::AsyncWriteExt as _;
 
-use crate::common::{Answer, Call, GUEST, KEY, NOW_COMPACT, SECRET, Server};
-use crate::connections::addresses::to;
+use crate::common::{GUEST, KEY, NOW_COMPACT, Request, Response, SECRET, Server};
+use crate::connections::addresses::send_to;
 
 const TYPE: &str = "multipart/form-data; boundary=----WebKitFormBoundaryAbC";
 
 /// A form with a file `notes.txt`, as a browser sends it.
-pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Call {
+pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Request {
     let part = |(name, value): &(&str, &str)| {
         format!("------WebKitFormBoundaryAbC\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
     };
@@ -20,7 +20,7 @@ pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Call {
                 Content-Type: text/plain\r\n\r\n";
     let end = b"\r\n------WebKitFormBoundaryAbC--\r\n";
     let body = [start.as_bytes(), head.as_bytes(), file, end].concat();
-    Call::new("POST", "/bucket")
+    Request::new("POST", "/bucket")
         .anonymous()
         .unsigned("content-type", TYPE)
         .body(body)
@@ -32,16 +32,16 @@ fn policy(conditions: &str) -> String {
     STANDARD.encode_to_string(json)
 }
 
-/// A form that is signed by Version 4 and whose policy names all fields as they are, and what else is given.
-async fn post(server: &Server, fields: &[(&str, &str)], conditions: &str, file: &str) -> Answer {
+/// Posts a form with Signature Version 4. Its policy has `conditions`, and an exact match for every other field.
+async fn post(server: &Server, fields: &[(&str, &str)], conditions: &str, file: &str) -> Response {
     signed(fields, conditions, file).send(server).await
 }
 
-pub(crate) fn signed(fields: &[(&str, &str)], conditions: &str, file: &str) -> Call {
+pub(crate) fn signed(fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
     signed_by(KEY, fields, conditions, file)
 }
 
-fn signed_by(key: &str, fields: &[(&str, &str)], conditions: &str, file: &str) -> Call {
+fn signed_by(key: &str, fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
     signed_with(
         format!("{key}/20130524/us-east-1/s3/aws4_request"),
         fields,
@@ -50,22 +50,22 @@ fn signed_by(key: &str, fields: &[(&str, &str)], conditions: &str, file: &str) -
     )
 }
 
-fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, file: &str) -> Call {
+fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
     let signing = [
         ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
         ("x-amz-credential", credential.as_str()),
         ("X-Amz-Date", NOW_COMPACT),
     ];
     let fields = [fields, &signing].concat();
-    let own = fields
+    let unconstrained = fields
         .iter()
         .filter(|(name, _)| !conditions.contains(&format!("${name}\"")));
-    let mut named: Vec<String> = own
+    let mut named: Vec<String> = unconstrained
         .map(|(name, value)| format!("[\"eq\",\"${name}\",\"{value}\"]"))
         .collect();
     named.extend((!conditions.is_empty()).then(|| conditions.to_owned()));
     let policy = policy(&named.join(","));
-    let signature = Call::new("POST", "/").sign_text(&policy);
+    let signature = Request::new("POST", "/").sign_text(&policy);
     form(
         &[&fields[..], &[("policy", &policy), ("x-amz-signature", &signature)]].concat(),
         file.as_bytes(),
@@ -73,7 +73,7 @@ fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, fi
 }
 
 #[tokio::test]
-async fn a_signed_form_uploads_a_file_as_it_says() {
+async fn signed_form_stores_the_file_with_its_fields() {
     let server = Server::start().await;
     let fields = [
         ("key", "user/${filename}"),
@@ -86,11 +86,11 @@ async fn a_signed_form_uploads_a_file_as_it_says() {
         ),
         ("x-amz-checksum-sha256", "LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ="),
     ];
-    let answer = post(&server, &fields, "[\"starts-with\",\"$key\",\"user/\"]", "hello").await;
-    answer.expect(204, "");
+    let response = post(&server, &fields, "[\"starts-with\",\"$key\",\"user/\"]", "hello").await;
+    response.expect(204, "");
     let address = format!("http://{}/bucket/user/notes.txt", server.address);
-    assert_eq!(answer.header("location"), Some(address.as_str()));
-    assert_eq!(answer.header("etag"), Some("\"5d41402abc4b2a76b9719d911017c592\""));
+    assert_eq!(response.header("location"), Some(address.as_str()));
+    assert_eq!(response.header("etag"), Some("\"5d41402abc4b2a76b9719d911017c592\""));
     let stored = server.get("/bucket/user/notes.txt").await;
     assert_eq!(stored.text(), "hello");
     assert_eq!(stored.header("content-type"), Some("text/x-notes"));
@@ -116,7 +116,7 @@ async fn a_signed_form_uploads_a_file_as_it_says() {
 }
 
 #[tokio::test]
-async fn a_form_is_answered_as_it_wants() {
+async fn success_action_fields_select_the_response() {
     let server = Server::start().await;
     let status = |status| [("key", "a&b"), ("success_action_status", status)];
     let created = post(&server, &status("201"), "", "hello").await;
@@ -137,25 +137,25 @@ async fn a_form_is_answered_as_it_wants() {
         ),
         ("redirect", "http://a.example/?x=1#top", "http://a.example/?x=1&"),
     ] {
-        let answer = post(&server, &[("key", "a&b"), (field, page)], "", "hello").await;
-        assert_eq!((answer.status, answer.text().as_str()), (303, ""));
-        let place = page
+        let response = post(&server, &[("key", "a&b"), (field, page)], "", "hello").await;
+        assert_eq!((response.status, response.text().as_str()), (303, ""));
+        let fragment = page
             .split_once('#')
-            .map_or(String::new(), |(_, place)| format!("#{place}"));
-        let expected = format!("{location}bucket=bucket&key=a%26b&etag={tag}{place}");
-        assert_eq!(answer.header("location"), Some(expected.as_str()));
+            .map_or(String::new(), |(_, fragment)| format!("#{fragment}"));
+        let expected = format!("{location}bucket=bucket&key=a%26b&etag={tag}{fragment}");
+        assert_eq!(response.header("location"), Some(expected.as_str()));
     }
     let relative = [("key", "a"), ("success_action_redirect", "/done")];
     post(&server, &relative, "", "hello").await.expect(204, "");
-    // A bucket in the host is part of the address that the client is told.
-    let call = signed(&[("key", "a")], "", "hello").with(|call| call.path = "/".to_owned());
-    let call = call.unsigned("x-forwarded-proto", "https");
-    let answer = to("bucket.localhost:80", call, &server).await;
-    assert_eq!(answer.header("location"), Some("https://bucket.localhost:80/a"));
+    // The `Location` header keeps the bucket in the host name.
+    let request = signed(&[("key", "a")], "", "hello").with(|request| request.path = "/".to_owned());
+    let request = request.unsigned("x-forwarded-proto", "https");
+    let response = send_to("bucket.localhost:80", request, &server).await;
+    assert_eq!(response.header("location"), Some("https://bucket.localhost:80/a"));
 }
 
 #[tokio::test]
-async fn version_2_signs_forms_too() {
+async fn form_accepts_signature_version_2() {
     let server = Server::start().await;
     let policy = policy("[\"starts-with\",\"$key\",\"\"]");
     let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes())
@@ -175,43 +175,45 @@ async fn version_2_signs_forms_too() {
         .send(&server)
         .await
         .expect(403, "SignatureDoesNotMatch");
-    let answer = form(&fields(&signature)[..2], b"hello").send(&server).await;
-    answer.expect(400, "InvalidArgument");
-    assert_eq!(answer.element("ArgumentName").as_deref(), Some("Signature"));
+    let response = form(&fields(&signature)[..2], b"hello").send(&server).await;
+    response.expect(400, "InvalidArgument");
+    assert_eq!(response.element("ArgumentName").as_deref(), Some("Signature"));
 }
 
 #[tokio::test]
-async fn what_the_signer_did_not_allow_is_refused() {
+async fn form_that_its_policy_does_not_allow_is_rejected() {
     let server = Server::start().await;
-    let refused = async |call: Call, status, code: &str| call.send(&server).await.expect(status, code);
-    refused(form(&[("key", "a")], b"hello"), 403, "AccessDenied").await;
-    refused(form(&[], b"hello"), 400, "InvalidArgument").await;
+    let assert_rejected = async |request: Request, status, code: &str| request.send(&server).await.expect(status, code);
+    assert_rejected(form(&[("key", "a")], b"hello"), 403, "AccessDenied").await;
+    assert_rejected(form(&[], b"hello"), 400, "InvalidArgument").await;
     let extra = signed(&[("key", "a")], "", "hello");
     let body = String::from_utf8(extra.body.clone()).unwrap();
     let acl = "form-data; name=\"acl\"\r\n\r\nprivate\r\n------WebKitFormBoundaryAbC\r\nContent-Disposition: form-data; name=\"key\"";
     let body = body.replacen("form-data; name=\"key\"", acl, 1);
-    refused(extra.clone().body(body), 403, "AccessDenied").await;
-    refused(
+    assert_rejected(extra.clone().body(body), 403, "AccessDenied").await;
+    assert_rejected(
         signed(&[("key", "a")], "[\"eq\",\"$key\",\"b\"]", "hello"),
         403,
         "AccessDenied",
     )
     .await;
-    refused(
+    assert_rejected(
         signed(&[("key", "a")], "[\"eq\"]", "hello"),
         400,
         "InvalidPolicyDocument",
     )
     .await;
-    let head = Call::new("POST", "/bucket")
+    let head = Request::new("POST", "/bucket")
         .header("content-type", TYPE)
         .body(extra.body.clone());
-    refused(head, 400, "InvalidArgument").await;
-    let plain = extra.clone().with(|call| call.unsigned.clear());
-    refused(plain, 412, "PreconditionFailed").await;
-    let cut = extra.clone().with(|call| call.body.truncate(call.body.len() - 9));
-    refused(cut, 400, "IncompleteBody").await;
-    // Headers of the request are not covered by the policy, so they say nothing of the object.
+    assert_rejected(head, 400, "InvalidArgument").await;
+    let plain = extra.clone().with(|request| request.unsigned.clear());
+    assert_rejected(plain, 412, "PreconditionFailed").await;
+    let cut = extra
+        .clone()
+        .with(|request| request.body.truncate(request.body.len() - 9));
+    assert_rejected(cut, 400, "IncompleteBody").await;
+    // The policy does not cover request headers, so they must not affect the object.
     let header = extra
         .unsigned("x-amz-meta-a", "b")
         .unsigned("cache-control", "no-cache");
@@ -221,20 +223,20 @@ async fn what_the_signer_did_not_allow_is_refused() {
         (stored.header("x-amz-meta-a"), stored.header("cache-control")),
         (None, None)
     );
-    // A key that may not write gives forms that may not either.
+    // A form has only the permissions of the key that signed it.
     let guest = signed_by(GUEST, &[("key", "b")], "", "hello");
-    refused(guest, 403, "AccessDenied").await;
-    let nobody = signed_by("NOBODY", &[("key", "b")], "", "hello");
-    refused(nobody, 403, "InvalidAccessKeyId").await;
+    assert_rejected(guest, 403, "AccessDenied").await;
+    let unknown_key = signed_by("NOBODY", &[("key", "b")], "", "hello");
+    assert_rejected(unknown_key, 403, "InvalidAccessKeyId").await;
     server.get("/bucket/b").await.expect(404, "NoSuchKey");
 }
 
 #[tokio::test]
-async fn the_name_of_the_file_makes_no_form_longer_than_it_may_be() {
+async fn filename_substitution_respects_the_form_size_limit() {
     let server = Server::start().await;
-    let send = async |places| {
+    let send = async |repetitions| {
         let form = signed(
-            &[("key", "a"), ("x-amz-meta-a", &"${filename}".repeat(places))],
+            &[("key", "a"), ("x-amz-meta-a", &"${filename}".repeat(repetitions))],
             "[\"starts-with\",\"$x-amz-meta-a\",\"\"]",
             "hello",
         );
@@ -247,21 +249,21 @@ async fn the_name_of_the_file_makes_no_form_longer_than_it_may_be() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_too_large_is_cut_off_early() {
+async fn oversized_file_is_rejected_before_it_is_fully_received() {
     let server = Server::start().await;
-    let call = signed(&[("key", "a")], "[\"content-length-range\",0,1000]", "#");
-    let call = call
+    let request = signed(&[("key", "a")], "[\"content-length-range\",0,1000]", "#");
+    let request = request
         .unsigned("content-length", "1000000000")
         .unsigned("connection", "close");
-    let bytes = call.bytes(&server.address.to_string());
+    let bytes = request.bytes(&server.address.to_string());
     let start = bytes.iter().rposition(|byte| *byte == b'#').unwrap();
     let mut stream = server.connect().await;
     stream.write_all(&bytes[..start]).await.unwrap();
-    // The client never gets to the end of its file.
+    // The client never sends the rest of the file.
     stream.write_all(&[b'x'; 5000]).await.unwrap();
-    let mut answer = vec![0; 5000];
-    let read = tokio::io::AsyncReadExt::read(&mut stream, &mut answer).await.unwrap();
-    Answer::parse(&answer[..read]).expect(400, "EntityTooLarge");
+    let mut response = vec![0; 5000];
+    let read = tokio::io::AsyncReadExt::read(&mut stream, &mut response).await.unwrap();
+    Response::parse(&response[..read]).expect(400, "EntityTooLarge");
 }
 
 #[tokio::test]

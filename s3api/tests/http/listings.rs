@@ -1,10 +1,10 @@
-//! Listings: markers, versions of what has none, and how times and names are written.
+//! Listings: markers, versions in unversioned buckets, and the format of names and times.
 
-use crate::common::{Answer, Call, Server};
+use crate::common::{Request, Response, Server};
 
 const PAST: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
-/// A server with a few keys in its bucket.
+/// A server whose bucket contains `keys`.
 async fn start(keys: &[&str]) -> Server {
     let server = Server::start().await;
     for key in keys {
@@ -13,14 +13,14 @@ async fn start(keys: &[&str]) -> Server {
     server
 }
 
-fn prefixes(answer: &Answer) -> Vec<String> {
-    let all = answer.elements("CommonPrefixes");
+fn prefixes(response: &Response) -> Vec<String> {
+    let all = response.elements("CommonPrefixes");
     all.into_iter().map(|prefix| prefix.replace("<Prefix>", "")).collect()
 }
 
 /// AWS: `CommonPrefixes` is filtered out from results if it is not lexicographically greater than the marker.
 #[tokio::test]
-async fn a_marker_within_a_common_prefix_passes_over_it() {
+async fn marker_within_a_common_prefix_skips_it() {
     let server = start(&["a", "d/1", "d/2", "e/1", "f"]).await;
     for key in ["a", "d/1", "d/2", "e/1", "f"] {
         server.post(&format!("/bucket/{key}?uploads"), "").await.expect(200, "");
@@ -46,7 +46,7 @@ async fn a_marker_within_a_common_prefix_passes_over_it() {
 }
 
 #[tokio::test]
-async fn what_has_no_versions_is_listed_as_one_version_of_each_key() {
+async fn unversioned_objects_are_listed_as_null_versions() {
     let server = start(&["a%20b", "d/1", "d/2", "e"]).await;
     let list = async |query: &str| server.get(&format!("/bucket?{query}")).await;
     let all = list("versions").await;
@@ -64,7 +64,7 @@ async fn what_has_no_versions_is_listed_as_one_version_of_each_key() {
         ["a%20b"]
     );
 
-    // A client goes on with both markers, as it was told them.
+    // Clients pass both markers of a page back unchanged.
     let (mut keys, mut from) = (Vec::new(), String::new());
     loop {
         let page = list(&format!("delimiter=%2F{from}&max-keys=1&versions")).await;
@@ -88,7 +88,7 @@ async fn what_has_no_versions_is_listed_as_one_version_of_each_key() {
         list(wrong).await.expect(400, "InvalidArgument");
     }
 
-    // Who empties a bucket names what it was told.
+    // A client that empties a bucket deletes by the listed version IDs.
     let delete = "<Delete><Object><Key>a b</Key><VersionId>null</VersionId></Object></Delete>";
     let deleted = server.post("/bucket?delete", delete).await;
     assert_eq!(deleted.elements("Key"), ["a b"]);
@@ -97,9 +97,9 @@ async fn what_has_no_versions_is_listed_as_one_version_of_each_key() {
     assert_eq!(list("versions").await.elements("Key"), ["d/2", "e"]);
 }
 
-/// Scripts look for a key and what follows it in the text.
+/// Some scripts match the raw XML text, and so depend on the order of the elements.
 #[tokio::test]
-async fn elements_stand_in_the_order_of_s3() {
+async fn listing_elements_have_the_same_order_as_in_s3() {
     let server = start(&["key"]).await;
     let sum = "<ChecksumAlgorithm>CRC64NVME</ChecksumAlgorithm><ChecksumType>FULL_OBJECT</ChecksumType>";
     let tail = format!("<ETag>\"5d41402abc4b2a76b9719d911017c592\"</ETag>{sum}<Size>5</Size>");
@@ -142,17 +142,19 @@ async fn times_are_whole_seconds_except_in_listings_of_versions() {
         let time = server.get(path).await.element(element).unwrap();
         assert!(time.ends_with(".000Z"), "{path}: {time}");
     }
-    let copy = Call::new("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/key");
+    let copy = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/key");
     let time = copy.send(&server).await.element("LastModified").unwrap();
     assert!(time.ends_with(".000Z"), "{time}");
 }
 
 #[tokio::test]
-async fn a_client_that_has_the_object_is_told_how_long_it_may_keep_it() {
+async fn not_modified_response_includes_the_cache_headers() {
     let server = Server::start().await;
-    let kept = [("cache-control", "max-age=60"), ("expires", PAST)];
-    let put = Call::new("PUT", "/bucket/key").header("content-type", "text/x");
-    let put = kept.iter().fold(put, |call, (name, value)| call.header(name, *value));
+    let cache_headers = [("cache-control", "max-age=60"), ("expires", PAST)];
+    let put = Request::new("PUT", "/bucket/key").header("content-type", "text/x");
+    let put = cache_headers
+        .iter()
+        .fold(put, |request, (name, value)| request.header(name, *value));
     let etag = put.send(&server).await.header("etag").unwrap().to_owned();
     let modified = server
         .head("/bucket/key")
@@ -161,20 +163,22 @@ async fn a_client_that_has_the_object_is_told_how_long_it_may_keep_it() {
         .unwrap()
         .to_owned();
     for method in ["GET", "HEAD"] {
-        let ask = |path: &str| Call::new(method, path).header("if-none-match", &*etag);
-        let answer = ask("/bucket/key").send(&server).await;
-        assert_eq!(answer.status, 304);
-        for (name, value) in kept
+        let revalidate = |path: &str| Request::new(method, path).header("if-none-match", &*etag);
+        let response = revalidate("/bucket/key").send(&server).await;
+        assert_eq!(response.status, 304);
+        for (name, value) in cache_headers
             .into_iter()
             .chain([("etag", &*etag), ("last-modified", &*modified)])
         {
-            assert_eq!(answer.header(name), Some(value), "{name}");
+            assert_eq!(response.header(name), Some(value), "{name}");
         }
         assert_eq!(
-            (answer.header("content-type"), answer.header("accept-ranges")),
+            (response.header("content-type"), response.header("accept-ranges")),
             (None, None)
         );
-        let answer = ask("/bucket/key?response-cache-control=no-cache").send(&server).await;
-        assert_eq!(answer.header("cache-control"), Some("no-cache"));
+        let response = revalidate("/bucket/key?response-cache-control=no-cache")
+            .send(&server)
+            .await;
+        assert_eq!(response.header("cache-control"), Some("no-cache"));
     }
 }

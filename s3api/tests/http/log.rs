@@ -1,21 +1,21 @@
-//! What the log of requests is told.
+//! The records of the access log.
 
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use trellis_s3api::front::{FrontDoorConfig, RequestRecord, WallTime};
+use trellis_s3api::front::{RequestRecord, S3ServerConfig, WallTime};
 
-use crate::common::{Call, KEY, NOW, Server};
-use crate::connections::addresses::to;
+use crate::common::{KEY, NOW, Request, Server};
+use crate::connections::addresses::send_to;
 use crate::forms::signed;
 use crate::settings::websites::{INDEX, Site};
 
 async fn server() -> (Server, UnboundedReceiver<RequestRecord>) {
     let (sender, mut records) = unbounded_channel();
     let sender = Mutex::new(sender);
-    let config = FrontDoorConfig {
+    let config = S3ServerConfig {
         log_request: Some(Arc::new(move |record| sender.lock().unwrap().send(record).unwrap())),
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;
     server.put("/bucket", "").await.expect(200, "");
@@ -24,12 +24,12 @@ async fn server() -> (Server, UnboundedReceiver<RequestRecord>) {
 }
 
 #[tokio::test]
-async fn a_record_says_who_did_what() {
+async fn record_identifies_the_caller_and_the_operation() {
     let (server, mut records) = server().await;
-    let put = Call::new("PUT", "/a%0Ab")
+    let put = Request::new("PUT", "/a%0Ab")
         .body("hello")
         .unsigned("user-agent", "program/1");
-    let answer = to(
+    let response = send_to(
         "bucket.localhost",
         put.unsigned("x-forwarded-for", "192.0.2.1"),
         &server,
@@ -52,7 +52,7 @@ async fn a_record_says_who_did_what() {
         error: None,
         received_bytes: 5,
         sent_bytes: 0,
-        request_id: answer.header("x-amz-request-id").unwrap().to_owned(),
+        request_id: response.header("x-amz-request-id").unwrap().to_owned(),
         user_agent: Some("program/1".to_owned()),
     };
     assert_eq!(record, expected);
@@ -69,9 +69,9 @@ async fn a_record_says_who_did_what() {
 }
 
 #[tokio::test]
-async fn a_record_says_what_went_wrong_and_no_secret() {
+async fn record_has_the_error_code_but_no_signature() {
     let (server, mut records) = server().await;
-    let presigned = Call::new("GET", "/bucket/none").presigned(&server, 60);
+    let presigned = Request::new("GET", "/bucket/none").presigned(&server, 60);
     presigned.clone().send(&server).await.expect(404, "NoSuchKey");
     let record = records.recv().await.unwrap();
     assert_eq!((record.status, record.error), (404, Some("NoSuchKey")));
@@ -80,8 +80,8 @@ async fn a_record_says_what_went_wrong_and_no_secret() {
         ("/bucket/none", Some(KEY))
     );
 
-    // Nobody is named by a key that did not sign.
-    let forged = presigned.with(|call| call.path = call.path.replace("/none", "/other"));
+    // A request with an invalid signature is not attributed to its access key.
+    let forged = presigned.with(|request| request.path = request.path.replace("/none", "/other"));
     forged.send(&server).await.expect(403, "SignatureDoesNotMatch");
     let record = records.recv().await.unwrap();
     assert_eq!(
@@ -89,19 +89,19 @@ async fn a_record_says_what_went_wrong_and_no_secret() {
         ("none", None, 403)
     );
     assert_eq!(record.key.as_deref(), Some("other"));
-    let health = Call::new("GET", "/health").anonymous().send(&server).await;
+    let health = Request::new("GET", "/health").anonymous().send(&server).await;
     assert_eq!((health.status, records.try_recv().ok()), (200, None));
 }
 
 #[tokio::test]
-async fn a_record_says_which_website_was_asked() {
+async fn website_record_identifies_the_bucket_and_key() {
     let (server, mut records) = server().await;
     let site = Site::on(server, INDEX).await;
     for operation in ["PutBucketWebsite", "PutObject"] {
         assert_eq!(records.recv().await.unwrap().operation, operation);
     }
     for host in ["bucket.localhost", "bucket"] {
-        site.ask("GET", host, "/a%20b?x=1", &[]).await;
+        site.send("GET", host, "/a%20b?x=1", &[]).await;
         let record = records.recv().await.unwrap();
         assert_eq!(
             (record.operation, record.access_key, record.status),

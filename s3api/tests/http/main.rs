@@ -1,20 +1,20 @@
-//! The front door over real sockets, spoken to byte by byte.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! Tests of the S3 and K2V servers over real sockets, with a client that writes raw HTTP.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod bodies;
 mod checksums;
 mod common;
+mod compatibility;
 mod connections;
+mod early_errors;
 mod forms;
 mod k2v;
 mod listings;
 mod log;
 mod objects;
+mod permissions;
 mod read_modes;
-mod refusals;
-mod rights;
 mod search;
 mod settings;
-mod surface;
 mod tagging;
 mod versions;

@@ -5,14 +5,14 @@ use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::consistency::{Consistency, ReadMode};
 use trellis_s3api::store::{ObjectStore, Origin};
 
-use crate::common::{Call, Server};
+use crate::common::{Request, Server};
 
 const MODE: &str = "x-trellis-consistency";
 const SESSION: &str = "x-trellis-session";
 
 async fn with_sessions() -> Server {
     let server = Server::start().await;
-    let store = server.door.store();
+    let store = server.api.store();
     let bucket = store.bucket(&BucketName::parse("bucket").unwrap()).await.unwrap();
     let origin = Origin {
         caller: bucket.owner.clone(),
@@ -42,7 +42,7 @@ async fn reads_writes_and_missing_objects_carry_a_token() {
     }
     assert_eq!(responses[1].0.header(MODE), Some("linearizable"));
 
-    let denied = Call::new("GET", "/bucket/key").anonymous().send(&server).await;
+    let denied = Request::new("GET", "/bucket/key").anonymous().send(&server).await;
     assert_eq!((denied.status, denied.header(SESSION)), (403, None));
 }
 
@@ -50,7 +50,7 @@ async fn reads_writes_and_missing_objects_carry_a_token() {
 async fn other_buckets_ignore_the_mode_and_add_no_headers() {
     let server = Server::start().await;
     assert_eq!(server.put("/bucket/key", "content").await.header(SESSION), None);
-    let read = Call::new("GET", "/bucket/key").header(MODE, "bounded");
+    let read = Request::new("GET", "/bucket/key").header(MODE, "bounded");
     let read = read.send(&server).await;
     assert_eq!(
         (read.status, read.header(MODE), read.header(SESSION)),
@@ -62,13 +62,13 @@ async fn other_buckets_ignore_the_mode_and_add_no_headers() {
 async fn an_unknown_mode_or_a_malformed_token_is_rejected() {
     let server = with_sessions().await;
     for (name, value) in [(MODE, "eventual"), (SESSION, "0123")] {
-        let in_query = Call::new("GET", &format!("/bucket/key?{name}={value}"));
-        for call in [Call::new("GET", "/bucket/key").header(name, value), in_query] {
-            let response = call.send(&server).await;
+        let in_query = Request::new("GET", &format!("/bucket/key?{name}={value}"));
+        for request in [Request::new("GET", "/bucket/key").header(name, value), in_query] {
+            let response = request.send(&server).await;
             response.expect(400, "InvalidArgument");
             assert_eq!(response.element("ArgumentName").as_deref(), Some(name));
         }
     }
-    let conflicting = Call::new("GET", &format!("/bucket/key?{MODE}=linearizable")).header(MODE, "bounded");
+    let conflicting = Request::new("GET", &format!("/bucket/key?{MODE}=linearizable")).header(MODE, "bounded");
     conflicting.send(&server).await.expect(400, "InvalidArgument");
 }

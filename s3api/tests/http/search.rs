@@ -3,23 +3,23 @@
 use serde_json::{Value, json};
 use trellis_s3api::bucket::Access;
 
-use crate::common::{Answer, Call, GUEST, Server};
-use crate::rights::access::by_guest;
-use crate::rights::condition_keys::set_policy;
-use crate::rights::grant;
+use crate::common::{GUEST, Request, Response, Server};
+use crate::permissions::condition_keys::set_policy;
+use crate::permissions::grant;
+use crate::permissions::policies::by_guest;
 
 const LIST: &str = "/bucket?list-type=2";
 const QUERY: &str = "x-trellis-query";
 const MOON: &str = "tags.project = 'moon'";
 
 async fn put(server: &Server, key: &str, project: &str, headers: &[(&str, &str)]) {
-    let call = Call::new("PUT", &format!("/bucket/{key}"))
+    let request = Request::new("PUT", &format!("/bucket/{key}"))
         .header("x-amz-tagging", format!("project={project}"))
         .header("x-amz-meta-project", project);
-    let call = headers
+    let request = headers
         .iter()
-        .fold(call, |call, (name, value)| call.header(name, *value));
-    call.body(key).send(server).await.expect(200, "");
+        .fold(request, |request, (name, value)| request.header(name, *value));
+    request.body(key).send(server).await.expect(200, "");
 }
 
 async fn with_objects() -> Server {
@@ -35,21 +35,21 @@ async fn with_objects() -> Server {
     server
 }
 
-fn search(parameters: &str, query: &str) -> Call {
-    Call::new("GET", &format!("{LIST}{parameters}")).header(QUERY, query)
+fn search(parameters: &str, query: &str) -> Request {
+    Request::new("GET", &format!("{LIST}{parameters}")).header(QUERY, query)
 }
 
 #[track_caller]
-fn keys(answer: &Answer) -> Vec<String> {
-    answer.expect(200, "");
-    assert_eq!(answer.header("x-trellis-query-applied"), Some("true"));
-    let keys = answer.elements("Key");
-    assert_eq!(answer.element("KeyCount"), Some(keys.len().to_string()));
+fn keys(response: &Response) -> Vec<String> {
+    response.expect(200, "");
+    assert_eq!(response.header("x-trellis-query-applied"), Some("true"));
+    let keys = response.elements("Key");
+    assert_eq!(response.element("KeyCount"), Some(keys.len().to_string()));
     keys
 }
 
-fn continuation(answer: &Answer) -> Option<String> {
-    let token = answer.element("NextContinuationToken")?;
+fn continuation(response: &Response) -> Option<String> {
+    let token = response.element("NextContinuationToken")?;
     let token = token.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
     Some(format!("&continuation-token={token}"))
 }
@@ -58,11 +58,11 @@ fn continuation(answer: &Answer) -> Option<String> {
 async fn guest_pages(server: &Server, query: &str) -> Vec<Vec<String>> {
     let (mut pages, mut token) = (Vec::new(), Some(String::new()));
     while let Some(parameter) = token {
-        let answer = by_guest(search(&format!("&max-keys=1{parameter}"), query))
+        let response = by_guest(search(&format!("&max-keys=1{parameter}"), query))
             .send(server)
             .await;
-        pages.push(keys(&answer));
-        token = continuation(&answer);
+        pages.push(keys(&response));
+        token = continuation(&response);
     }
     pages
 }
@@ -75,14 +75,14 @@ fn statement(effect: &str, action: &str, resource: &str) -> Value {
 #[tokio::test]
 async fn a_search_returns_the_matches_under_every_name_of_the_query() {
     let server = with_objects().await;
-    let in_url = |name: &str| Call::new("GET", &format!("{LIST}&{name}=tags.project%3D%27moon%27"));
-    for call in [
+    let in_url = |name: &str| Request::new("GET", &format!("{LIST}&{name}=tags.project%3D%27moon%27"));
+    for request in [
         search("", MOON),
-        Call::new("GET", LIST).header("x-tigris-query", "WHERE `x-amz-meta-project` = \"moon\""),
+        Request::new("GET", LIST).header("x-tigris-query", "WHERE `x-amz-meta-project` = \"moon\""),
         in_url("search").presigned(&server, 60),
         in_url(QUERY),
     ] {
-        assert_eq!(keys(&call.send(&server).await), ["a", "open/c", "secret/d"]);
+        assert_eq!(keys(&request.send(&server).await), ["a", "open/c", "secret/d"]);
     }
     assert_eq!(keys(&search("&prefix=open%2F", MOON).send(&server).await), ["open/c"]);
     assert_eq!(
@@ -110,23 +110,23 @@ async fn a_token_continues_a_search_and_no_plain_listing() {
 #[tokio::test]
 async fn a_query_that_cannot_be_applied_is_rejected() {
     let server = with_objects().await;
-    let answer = search("", "size > big").send(&server).await;
-    answer.expect(400, "InvalidArgument");
-    assert_eq!(answer.element("Position").as_deref(), Some("8"));
-    assert!(answer.text().contains("at character 8: expected a number of bytes"));
-    for call in [
+    let response = search("", "size > big").send(&server).await;
+    response.expect(400, "InvalidArgument");
+    assert_eq!(response.element("Position").as_deref(), Some("8"));
+    assert!(response.text().contains("at character 8: expected a number of bytes"));
+    for request in [
         search("", ""),
         search("", &format!("key = '{}'", "a".repeat(2048))),
         search("&delimiter=%2F", MOON),
         search("&search=size%3E1", MOON),
-        Call::new("GET", &format!("{LIST}&search=")),
-        Call::new("GET", "/bucket?search=size%3E1"),
+        Request::new("GET", &format!("{LIST}&search=")),
+        Request::new("GET", "/bucket?search=size%3E1"),
     ] {
-        call.send(&server).await.expect(400, "InvalidArgument");
+        request.send(&server).await.expect(400, "InvalidArgument");
     }
     for path in ["/", "/bucket", "/bucket?versions", "/bucket?uploads"] {
-        let answer = Call::new("GET", path).header(QUERY, MOON).send(&server).await;
-        answer.expect(400, "InvalidArgument");
+        let response = Request::new("GET", path).header(QUERY, MOON).send(&server).await;
+        response.expect(400, "InvalidArgument");
     }
     server.get("/bucket/a?search=anything").await.expect(200, "");
 }
@@ -135,21 +135,25 @@ async fn a_query_that_cannot_be_applied_is_rejected() {
 async fn a_query_must_be_covered_by_the_signature() {
     let server = with_objects().await;
     for name in [QUERY, "x-tigris-query"] {
-        for call in [Call::new("GET", LIST), Call::new("GET", LIST).presigned(&server, 60)] {
-            call.unsigned(name, MOON)
+        for request in [
+            Request::new("GET", LIST),
+            Request::new("GET", LIST).presigned(&server, 60),
+        ] {
+            request
+                .unsigned(name, MOON)
                 .send(&server)
                 .await
                 .expect(403, "AccessDenied");
         }
     }
     let version_2 = format!("{LIST}&AWSAccessKeyId={GUEST}&Signature=a&Expires=1369440000");
-    for call in [
-        Call::new("GET", &format!("{version_2}&search=size%3E1")),
-        Call::new("GET", &version_2).unsigned(QUERY, MOON),
+    for request in [
+        Request::new("GET", &format!("{version_2}&search=size%3E1")),
+        Request::new("GET", &version_2).unsigned(QUERY, MOON),
     ] {
-        let answer = call.anonymous().send(&server).await;
-        answer.expect(400, "InvalidArgument");
-        assert!(answer.text().contains("Signature Version 2"));
+        let response = request.anonymous().send(&server).await;
+        response.expect(400, "InvalidArgument");
+        assert!(response.text().contains("Signature Version 2"));
     }
 }
 
@@ -193,8 +197,8 @@ async fn pages_do_not_depend_on_tags_that_are_denied() {
             put(&server, "secret/d", project, &[]).await;
             assert_eq!(guest_pages(&server, MOON).await, [&["a"][..], &["open/c"], &[]]);
             for prefix in ["&prefix=sec", "&prefix=secret%2Fd"] {
-                let answer = by_guest(search(prefix, MOON)).send(&server).await;
-                assert_eq!((keys(&answer), continuation(&answer)), (Vec::new(), None));
+                let response = by_guest(search(prefix, MOON)).send(&server).await;
+                assert_eq!((keys(&response), continuation(&response)), (Vec::new(), None));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Tags of objects and buckets.
 
-use crate::common::{Call, Server};
+use crate::common::{Request, Server};
 
 fn tagging(tags: &[(&str, &str)]) -> String {
     let tag = |(key, value): &(&str, &str)| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>");
@@ -10,13 +10,13 @@ fn tagging(tags: &[(&str, &str)]) -> String {
 
 /// The tags of a bucket or object, as `key=value`.
 async fn tags(server: &Server, path: &str) -> Vec<String> {
-    let answer = server.get(&format!("{path}?tagging")).await;
-    answer.expect(200, "");
-    let pairs = answer.elements("Key").into_iter().zip(answer.elements("Value"));
+    let response = server.get(&format!("{path}?tagging")).await;
+    response.expect(200, "");
+    let pairs = response.elements("Key").into_iter().zip(response.elements("Value"));
     pairs.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-/// As Terraform creates buckets.
+/// Terraform creates buckets in this way.
 #[tokio::test]
 async fn a_bucket_is_created_with_its_tags() {
     let server = Server::start().await;
@@ -45,7 +45,7 @@ async fn a_bucket_is_created_with_its_tags() {
 #[tokio::test]
 async fn tags_of_an_object_change_without_the_object() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").header("x-amz-tagging", "b=1&a=dark%20red&c");
+    let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", "b=1&a=dark%20red&c");
     put.body("hello").send(&server).await.expect(200, "");
     assert_eq!(tags(&server, "/bucket/key").await, ["a=dark red", "b=1", "c="]);
     let before = server.get("/bucket/key").await;
@@ -67,10 +67,10 @@ async fn tags_of_an_object_change_without_the_object() {
     server.delete("/bucket/key?tagging").await.expect(204, "");
     assert!(tags(&server, "/bucket/key").await.is_empty());
     assert_eq!(server.get("/bucket/key").await.header("x-amz-tagging-count"), None);
-    // There is nothing to remove any more, and that is no error.
+    // Deleting tags that do not exist succeeds.
     server.delete("/bucket/key?tagging").await.expect(204, "");
     for method in ["GET", "DELETE"] {
-        let missing = Call::new(method, "/bucket/missing?tagging").send(&server).await;
+        let missing = Request::new(method, "/bucket/missing?tagging").send(&server).await;
         missing.expect(404, "NoSuchKey");
     }
 }
@@ -78,16 +78,16 @@ async fn tags_of_an_object_change_without_the_object() {
 #[tokio::test]
 async fn a_new_object_has_none_of_the_old_tags() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").header("x-amz-tagging", "a=1");
+    let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", "a=1");
     put.send(&server).await.expect(200, "");
     server.put("/bucket/key", "new").await.expect(200, "");
     assert!(tags(&server, "/bucket/key").await.is_empty());
 }
 
 #[tokio::test]
-async fn an_upload_in_parts_makes_an_object_with_its_tags() {
+async fn multipart_upload_keeps_its_tags() {
     let server = Server::start().await;
-    let create = Call::new("POST", "/bucket/key?uploads").header("x-amz-tagging", "a=1&b=2");
+    let create = Request::new("POST", "/bucket/key?uploads").header("x-amz-tagging", "a=1&b=2");
     let upload = create.send(&server).await.element("UploadId").unwrap();
     let part = server
         .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "hello")
@@ -102,18 +102,18 @@ async fn an_upload_in_parts_makes_an_object_with_its_tags() {
     assert_eq!(tags(&server, "/bucket/key").await, ["a=1", "b=2"]);
 }
 
-/// Headers of a copy, and the tags that it has then.
+/// The headers of a copy request, and the expected tags of the copy.
 type Case = (&'static [(&'static str, &'static str)], &'static [&'static str]);
 
 #[tokio::test]
-async fn copies_take_tags_along_unless_told_otherwise() {
+async fn copy_inherits_tags_unless_the_directive_replaces_them() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").header("x-amz-tagging", "a=1");
+    let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", "a=1");
     put.send(&server).await.expect(200, "");
     let copy = |headers: &[(&str, &str)]| {
-        let call = Call::new("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/key");
-        let add = |call: Call, (name, value): &(&str, &str)| call.header(name, *value);
-        headers.iter().fold(call, add)
+        let request = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "bucket/key");
+        let add = |request: Request, (name, value): &(&str, &str)| request.header(name, *value);
+        headers.iter().fold(request, add)
     };
     const REPLACED: (&str, &str) = ("x-amz-tagging-directive", "REPLACE");
     const OTHER: (&str, &str) = ("x-amz-tagging", "b=2");
@@ -129,12 +129,12 @@ async fn copies_take_tags_along_unless_told_otherwise() {
         copy(headers).send(&server).await.expect(200, "");
         assert_eq!(tags(&server, "/bucket/copy").await, expected, "{headers:?}");
     }
-    let odd = copy(&[("x-amz-tagging-directive", "MOVE")]).send(&server).await;
-    odd.expect(400, "InvalidArgument");
+    let invalid = copy(&[("x-amz-tagging-directive", "MOVE")]).send(&server).await;
+    invalid.expect(400, "InvalidArgument");
 }
 
 #[tokio::test]
-async fn tags_of_a_bucket_are_set_as_a_whole() {
+async fn putting_bucket_tags_replaces_all_of_them() {
     let server = Server::start().await;
     server.get("/bucket?tagging").await.expect(404, "NoSuchTagSet");
     let set = server.put("/bucket?tagging", tagging(&[("a", "1"), ("b", "")])).await;
@@ -152,7 +152,7 @@ async fn tags_of_a_bucket_are_set_as_a_whole() {
 }
 
 #[tokio::test]
-async fn tags_that_s3_does_not_take_are_refused() {
+async fn invalid_tags_are_rejected() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     let names: Vec<String> = (0..51).map(|number| number.to_string()).collect();
@@ -172,8 +172,8 @@ async fn tags_that_s3_does_not_take_are_refused() {
         ),
     ];
     for (path, document, code) in cases {
-        let refused = server.put(&format!("{path}?tagging"), document.clone()).await;
-        assert_eq!(refused.error(), (400, code.to_owned()), "{document:.80}");
+        let rejected = server.put(&format!("{path}?tagging"), document.clone()).await;
+        assert_eq!(rejected.error(), (400, code.to_owned()), "{document:.80}");
     }
     assert!(tags(&server, "/bucket/key").await.is_empty());
     server.put("/bucket?tagging", tagging(&many[1..])).await.expect(204, "");
@@ -182,7 +182,7 @@ async fn tags_that_s3_does_not_take_are_refused() {
         ("a=%ff", "InvalidArgument"),
         ("a=%3F", "InvalidTag"),
     ] {
-        let put = Call::new("PUT", "/bucket/key").header("x-amz-tagging", header);
+        let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", header);
         put.send(&server).await.expect(400, code);
     }
 }

@@ -1,15 +1,15 @@
-//! Conditions against what AWS documents.
+//! Tests of conditions against the behaviour that AWS documents.
 
-use super::super::facts::tests::Said;
+use super::super::facts::tests::TestFacts;
 use super::*;
 
 #[track_caller]
-fn holds(operator: &str, key: &str, values: &str, said: Option<&[&str]>) -> bool {
+fn holds(operator: &str, key: &str, values: &str, facts: Option<&[&str]>) -> bool {
     let condition = Condition::parse(operator, key, &Json::read(values).unwrap()).unwrap();
-    condition.holds(&said.map_or_else(Said::default, |said| Said::of(&[(key, said)])))
+    condition.holds(&facts.map_or_else(TestFacts::default, |facts| TestFacts::of(&[(key, facts)])))
 }
 
-/// What AWS documents for each operator: for a request that says the first, the second, and nothing.
+/// Each case gives the expected results for a request with the first value, with the second value, and without the key.
 #[test]
 fn operators_do_what_aws_documents() {
     let cases = [
@@ -182,14 +182,14 @@ fn operators_do_what_aws_documents() {
     ];
     for (operator, key, values, first, second, expected) in cases {
         let found = [Some([first]), Some([second]), None]
-            .map(|said| holds(operator, key, values, said.as_ref().map(|said| said.as_slice())));
+            .map(|facts| holds(operator, key, values, facts.as_ref().map(|facts| facts.as_slice())));
         assert_eq!(found, expected, "{operator} {key} {values}");
     }
 }
 
 #[test]
 fn sets_are_compared_value_by_value() {
-    let holds = |operator, said| holds(operator, "s3:RequestObjectTagKeys", "[\"a\", \"b\"]", said);
+    let holds = |operator, facts| holds(operator, "s3:RequestObjectTagKeys", "[\"a\", \"b\"]", facts);
     let cases: [(&str, [bool; 4]); 4] = [
         ("ForAllValues:StringEquals", [true, false, false, true]),
         ("ForAnyValue:StringEquals", [true, true, false, false]),
@@ -197,13 +197,13 @@ fn sets_are_compared_value_by_value() {
         ("ForAnyValue:StringNotEquals", [false, true, true, false]),
     ];
     for (operator, expected) in cases {
-        let said: [Option<&[&str]>; 4] = [Some(&["a", "b"]), Some(&["a", "c"]), Some(&["c"]), None];
-        assert_eq!(said.map(|said| holds(operator, said)), expected, "{operator}");
+        let facts: [Option<&[&str]>; 4] = [Some(&["a", "b"]), Some(&["a", "c"]), Some(&["c"]), None];
+        assert_eq!(facts.map(|facts| holds(operator, facts)), expected, "{operator}");
     }
 }
 
 #[test]
-fn what_cannot_be_compared_is_refused() {
+fn invalid_conditions_are_rejected() {
     for (operator, key, values) in [
         ("StringLik", "s3:prefix", "\"a\""),
         ("stringLike", "s3:prefix", "\"a\""),

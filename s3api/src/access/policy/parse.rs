@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Listed, Needs, Policy, Principal, Statement, VERSIONS};
+use super::{Effect, Needs, Policy, Principal, Selection, Statement, VERSIONS};
 use crate::access::actions::{self, Subject};
 use crate::access::condition::Condition;
 use crate::access::json::Json;
@@ -36,24 +36,24 @@ pub(super) fn policy(json: &Json, bucket: &BucketName) -> Result<Policy, String>
             return Err("Statement: the policy needs at least one statement".to_owned());
         }
     };
-    let statements = statements.into_iter().enumerate().map(|(place, json)| {
-        let label = label(json, place + 1);
-        statement(json, &label, bucket).map_err(|why| format!("{label}: {why}"))
+    let statements = statements.into_iter().enumerate().map(|(position, json)| {
+        let label = label(json, position + 1);
+        statement(json, &label, bucket).map_err(|reason| format!("{label}: {reason}"))
     });
     Ok(Policy {
         statements: statements.collect::<Result<_, _>>()?,
     })
 }
 
-/// How errors and the log call a statement.
-fn label(json: &Json, place: usize) -> String {
+/// The name of a statement in errors and logs.
+fn label(json: &Json, position: usize) -> String {
     let sid = match json {
         Json::Map(members) => members.iter().find(|(name, _)| name == "Sid"),
         Json::List(_) | Json::Text(_) | Json::Float(_) => None,
     };
     match sid.and_then(|(_, sid)| sid.text()).filter(|sid| !sid.is_empty()) {
-        Some(sid) => format!("Statement {place} (\"{sid}\")"),
-        None => format!("Statement {place}"),
+        Some(sid) => format!("Statement {position} (\"{sid}\")"),
+        None => format!("Statement {position}"),
     }
 }
 
@@ -61,22 +61,25 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
     let Json::Map(members) = json else {
         return Err("must be a JSON object".to_owned());
     };
-    let (mut effect, mut who, mut what, mut to, mut conditions) = (None, None, None, None, Vec::new());
+    let (mut effect, mut principal_element, mut action_element, mut resource_element, mut conditions) =
+        (None, None, None, None, Vec::new());
     for (name, value) in members {
-        let within = |why: String| format!("{name}: {why}");
-        let but = name.starts_with("Not");
-        let twice = match name.as_str() {
+        let within = |reason: String| format!("{name}: {reason}");
+        let negated = name.starts_with("Not");
+        let is_duplicate = match name.as_str() {
             "Sid" if value.text().is_none() => return Err(within("must be a string".to_owned())),
             "Sid" => false,
             "Effect" => effect.replace(effect_of(value).map_err(within)?).is_some(),
             "Principal" | "NotPrincipal" => {
                 let items = principals(value).map_err(within)?;
-                who.replace(Listed { items, but }).is_some()
+                principal_element.replace(Selection { items, negated }).is_some()
             }
-            "Action" | "NotAction" => what.replace((actions_of(value).map_err(within)?, but)).is_some(),
+            "Action" | "NotAction" => action_element
+                .replace((actions_of(value).map_err(within)?, negated))
+                .is_some(),
             "Resource" | "NotResource" => {
-                let items = resources(value, bucket, but).map_err(within)?;
-                to.replace(Listed { items, but }).is_some()
+                let items = resources(value, bucket, negated).map_err(within)?;
+                resource_element.replace(Selection { items, negated }).is_some()
             }
             "Condition" => {
                 conditions = conditions_of(value).map_err(within)?;
@@ -84,7 +87,7 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
             }
             other => return Err(format!("unknown element \"{other}\"")),
         };
-        if twice {
+        if is_duplicate {
             return Err(within(
                 "an element and its \"Not\" form cannot be in the same statement".to_owned(),
             ));
@@ -92,22 +95,23 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
     }
     let missing = |name: &str| format!("{name} is missing");
     let effect = effect.ok_or_else(|| missing("Effect"))?;
-    let principals = who.ok_or_else(|| missing("Principal"))?;
-    if principals.but && effect == Effect::Allow {
+    let principals = principal_element.ok_or_else(|| missing("Principal"))?;
+    if principals.negated && effect == Effect::Allow {
         return Err("NotPrincipal: cannot be used with \"Effect\": \"Allow\"".to_owned());
     }
-    let (named, but) = what.ok_or_else(|| missing("Action"))?;
-    let resources = to.ok_or_else(|| missing("Resource"))?;
-    let reached = |subject| resources.but || resources.items.iter().any(|one| reaches(one, subject, bucket));
+    let (named, negated) = action_element.ok_or_else(|| missing("Action"))?;
+    let resources = resource_element.ok_or_else(|| missing("Resource"))?;
+    let reached = |subject| resources.negated || resources.items.iter().any(|one| reaches(one, subject, bucket));
     let (reaches_bucket, reaches_objects) = (reached(Subject::Bucket), reached(Subject::Object));
     let mut listed = BTreeSet::new();
     for text in named.iter().filter(|text| actions::of_minio(text).is_none()) {
-        let found = actions::named(text).map_err(|why| format!("{}Action: {why}", if but { "Not" } else { "" }))?;
+        let found =
+            actions::expand(text).map_err(|reason| format!("{}Action: {reason}", if negated { "Not" } else { "" }))?;
         let is_reached = |(_, subject): &(&str, Subject)| match subject {
             Subject::Bucket => reaches_bucket,
             Subject::Object => reaches_objects,
         };
-        if !but && !found.iter().any(is_reached) {
+        if !negated && !found.iter().any(is_reached) {
             return Err(format!(
                 "Action: \"{text}\" does not apply to any resource of the statement (buckets are \"arn:aws:s3:::{bucket}\", \
                  objects are \"arn:aws:s3:::{bucket}/*\")"
@@ -115,13 +119,16 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
         }
         listed.extend(found.into_iter().map(|(name, _)| name));
     }
-    let of_minio = named.iter().filter_map(|text| actions::of_minio(text)).filter(|_| !but);
-    let actions = actions::all().filter(|name| listed.contains(name) != but);
+    let of_minio = named
+        .iter()
+        .filter_map(|text| actions::of_minio(text))
+        .filter(|_| !negated);
+    let actions = actions::all().filter(|name| listed.contains(name) != negated);
     let mut actions: BTreeSet<&str> = actions.chain(of_minio).collect();
     for (of_current, of_version) in actions::VERSIONED_ANNOTATIONS {
         match (effect, actions.contains(of_current)) {
             (Effect::Deny, true) => _ = actions.insert(*of_version),
-            (Effect::Allow, false) if but => _ = actions.remove(of_version),
+            (Effect::Allow, false) if negated => _ = actions.remove(of_version),
             (Effect::Deny | Effect::Allow, _) => {}
         }
     }
@@ -131,9 +138,9 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
     let needs = Needs::of(in_resources.chain(conditions.iter().flat_map(Condition::keys)));
     let is_open = |one: &Pattern| !one.needs_signature() && reaches(one, Subject::Object, bucket);
     let grants_anonymous_reads = effect == Effect::Allow
-        && principals.items.contains(&Principal::Everybody)
+        && principals.items.contains(&Principal::AllUsers)
         && actions.contains(&"GetObject")
-        && (resources.but || resources.items.iter().any(is_open))
+        && (resources.negated || resources.items.iter().any(is_open))
         && !conditions.iter().any(Condition::excludes_anonymous);
     Ok(Statement {
         label: label.to_owned(),
@@ -158,7 +165,7 @@ fn effect_of(value: &Json) -> Result<Effect, String> {
 fn principals(value: &Json) -> Result<Vec<Principal>, String> {
     let form = "must be \"*\" or {\"AWS\": \"ACCESS KEY\"}";
     let members = match value {
-        Json::Text(text) if text == "*" => return Ok(vec![Principal::Everybody]),
+        Json::Text(text) if text == "*" => return Ok(vec![Principal::AllUsers]),
         Json::Map(members) if !members.is_empty() => members,
         Json::Text(_) | Json::Float(_) | Json::List(_) | Json::Map(_) => return Err(form.to_owned()),
     };
@@ -181,7 +188,7 @@ fn principals(value: &Json) -> Result<Vec<Principal>, String> {
 /// `*`, an access key, `arn:aws:iam::ACCOUNT:user/KEY` or `arn:aws:iam::KEY:root`.
 fn principal(name: &str) -> Option<Principal> {
     if name == "*" {
-        return Some(Principal::Everybody);
+        return Some(Principal::AllUsers);
     }
     let key = match name.strip_prefix("arn:") {
         None => name,
@@ -204,8 +211,8 @@ fn actions_of(value: &Json) -> Result<BTreeSet<&str>, String> {
     Ok(names.into_iter().collect())
 }
 
-/// The patterns behind `arn:aws:s3:::`: `BUCKET` or `BUCKET/KEY`.
-fn resources(value: &Json, bucket: &BucketName, but: bool) -> Result<Vec<Pattern>, String> {
+/// Parses the resource ARNs into the patterns that follow `arn:aws:s3:::`: `BUCKET` or `BUCKET/KEY`.
+fn resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<Vec<Pattern>, String> {
     let names = value.texts().filter(|names| !names.is_empty());
     let names = names.ok_or("must be a string or a non-empty array of strings")?;
     let one = |name: &str| {
@@ -216,11 +223,11 @@ fn resources(value: &Json, bucket: &BucketName, but: bool) -> Result<Vec<Pattern
             _ => return Err(format!("\"{name}\" does not begin with \"arn:aws:s3:::\"")),
         };
         let pattern = Pattern::parse(path, Wildcards::Yes)?;
-        let is_here = [Subject::Bucket, Subject::Object]
+        let is_in_bucket = [Subject::Bucket, Subject::Object]
             .into_iter()
             .any(|subject| reaches(&pattern, subject, bucket));
-        // What a statement leaves out may lie elsewhere.
-        match is_here || but {
+        // `NotResource` may name resources outside the bucket.
+        match is_in_bucket || negated {
             true => Ok(pattern),
             false => Err(format!("\"{name}\" is not in the bucket {bucket}")),
         }
@@ -228,11 +235,11 @@ fn resources(value: &Json, bucket: &BucketName, but: bool) -> Result<Vec<Pattern
     names.into_iter().map(one).collect()
 }
 
-/// Whether a pattern can fit the bucket itself, or objects in it.
+/// Whether a pattern can match the bucket itself, or objects in it.
 fn reaches(pattern: &Pattern, subject: Subject, bucket: &BucketName) -> bool {
     match subject {
         Subject::Bucket => pattern.may_match(bucket.as_str()),
-        Subject::Object => pattern.may_match_behind(&format!("{bucket}/")),
+        Subject::Object => pattern.may_match_longer(&format!("{bucket}/")),
     }
 }
 
@@ -247,7 +254,7 @@ fn conditions_of(value: &Json) -> Result<Vec<Condition>, String> {
         };
         for (key, values) in keys {
             let condition = Condition::parse(operator, key, values);
-            conditions.push(condition.map_err(|why| format!("{operator}: {key}: {why}"))?);
+            conditions.push(condition.map_err(|reason| format!("{operator}: {key}: {reason}"))?);
         }
     }
     Ok(conditions)

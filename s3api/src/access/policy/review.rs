@@ -1,13 +1,13 @@
 //! Finds statements that protect less than they appear to.
 
-use super::{Effect, Listed, Policy, Principal, Statement};
+use super::{Effect, Policy, Principal, Selection, Statement};
 use crate::access::actions;
 use crate::access::pattern::Pattern;
 
 impl Policy {
     /// Describes each condition that compares a count with a fraction, or text with a number whose spelling is easily lost. A new
     /// policy is rejected for it, but a stored one still applies.
-    pub(crate) fn doubtful_numbers(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn ambiguous_numbers(&self) -> impl Iterator<Item = String> {
         self.statements.iter().flat_map(|statement| {
             statement.conditions.iter().filter_map(|condition| {
                 let problem = match &condition.ambiguous_number {
@@ -28,8 +28,8 @@ impl Policy {
         self.denials().filter_map(|denial| {
             let is_open = |action: &&'static str| {
                 let of_version = actions::of_version(action);
-                let closes = |other: &Statement| other.is_about(of_version) && other.applies_whenever(denial);
-                !denial.is_about(of_version) && !self.denials().any(closes)
+                let closes = |other: &Statement| other.covers(of_version) && other.applies_whenever(denial);
+                !denial.covers(of_version) && !self.denials().any(closes)
             };
             let open: Vec<&'static str> = denial.actions.iter().copied().filter(is_open).collect();
             let missing: Vec<&str> = open.iter().copied().map(actions::of_version).collect();
@@ -55,7 +55,7 @@ impl Policy {
 impl Statement {
     /// Whether this statement is certain to match all principals, resources and conditions that `other` matches.
     fn applies_whenever(&self, other: &Statement) -> bool {
-        let is_for_all = !self.principals.but && self.principals.items.contains(&Principal::Everybody);
+        let is_for_all = !self.principals.negated && self.principals.items.contains(&Principal::AllUsers);
         (is_for_all || self.principals.includes(&other.principals, Principal::eq))
             && self.resources.includes(&other.resources, Pattern::includes)
             && self
@@ -65,10 +65,10 @@ impl Statement {
     }
 }
 
-impl<T: PartialEq> Listed<T> {
-    fn includes(&self, other: &Listed<T>, includes: fn(&T, &T) -> bool) -> bool {
+impl<T: PartialEq> Selection<T> {
+    fn includes(&self, other: &Selection<T>, includes: fn(&T, &T) -> bool) -> bool {
         let is_included = |item: &T| self.items.iter().any(|own| includes(own, item));
-        self == other || (!self.but && !other.but && other.items.iter().all(is_included))
+        self == other || (!self.negated && !other.negated && other.items.iter().all(is_included))
     }
 }
 

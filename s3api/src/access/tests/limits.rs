@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::budget::{DECISION_MAX_STEPS, Evaluation, REQUEST_MAX_STEPS};
 use super::super::facts::{Facts, Key};
-use super::super::policy::{Deed, Opinion, Policy};
+use super::super::policy::{Policy, PolicyDecision, PolicyQuery};
 use super::{bucket, caller, policy_of};
 
 /// A DeleteObjects request.
@@ -31,7 +31,7 @@ fn evaluated(resources: Value, condition: Value, user_agent: String, key: &str) 
     let statement =
         json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources, "Condition": condition});
     let policy = Policy::parse(&policy_of(statement).to_string(), &bucket.name).unwrap();
-    let deed = Deed {
+    let query = PolicyQuery {
         caller: &caller,
         action: "DeleteObject",
         bucket: &bucket.name,
@@ -41,19 +41,26 @@ fn evaluated(resources: Value, condition: Value, user_agent: String, key: &str) 
         user_agent,
         evaluation: Evaluation::default(),
     };
-    let opinions: Vec<_> = (0..1000).map(|_| policy.judge(&deed, &request)).collect();
-    let silent = opinions.iter().take_while(|found| **found == Opinion::Silent).count();
-    assert!(opinions[silent..].iter().all(|found| *found == Opinion::LimitExceeded));
-    silent
+    let decisions: Vec<_> = (0..1000).map(|_| policy.evaluate(&query, &request)).collect();
+    let completed = decisions
+        .iter()
+        .take_while(|found| **found == PolicyDecision::NotApplicable)
+        .count();
+    assert!(
+        decisions[completed..]
+            .iter()
+            .all(|found| *found == PolicyDecision::LimitExceeded)
+    );
+    completed
 }
 
 #[test]
 fn large_policies_work_for_ordinary_requests() {
     let agents = json!({"StringLike": {"aws:UserAgent": vec!["*a?b*"; 2000]}});
     assert_eq!(evaluated(json!("*"), agents, "a".repeat(200), "key"), 1000);
-    let folders = (0..500).map(|number| format!("arn:aws:s3:::bucket/*/tmp{number}/*"));
+    let prefixes = (0..500).map(|number| format!("arn:aws:s3:::bucket/*/tmp{number}/*"));
     assert_eq!(
-        evaluated(folders.collect(), json!({}), String::new(), &"a/".repeat(100)),
+        evaluated(prefixes.collect(), json!({}), String::new(), &"a/".repeat(100)),
         1000
     );
 }

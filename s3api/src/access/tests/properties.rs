@@ -1,4 +1,4 @@
-//! What must hold for every policy.
+//! Properties that hold for every policy.
 
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_oneof, proptest};
 use proptest::sample::{select, subsequence};
@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::super::acl::Acl;
 use super::super::policy::Policy;
-use super::{asked, policy_of};
+use super::{policy_allows, policy_of};
 use crate::bucket::BucketName;
 
-/// Statements about a few keys, actions and conditions, so that they meet.
+/// Statements with only a few distinct keys, actions and conditions, so that they often overlap.
 fn statement(effect: &'static str) -> impl Strategy<Value = Value> {
     let principal = prop_oneof![
         Just(json!("*")),
@@ -38,7 +38,7 @@ fn conditions() -> impl Strategy<Value = Value> {
     subsequence(all, 0..3).prop_map(|some| some.into_iter().map(|(name, test)| (name.to_owned(), test)).collect())
 }
 
-fn said() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
+fn facts() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
     let facts = vec![
         ("s3:x-amz-acl", vec!["private"]),
         ("s3:x-amz-acl", vec!["x"]),
@@ -49,15 +49,15 @@ fn said() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
 
 proptest! {
     #[test]
-    fn an_explicit_denial_wins_wherever_it_stands(
+    fn explicit_deny_overrides_allows_in_any_position(
         mut others in proptest::collection::vec(statement("Allow"), 0..4),
         place in any::<proptest::sample::Index>(),
-        who in select(vec!["", "anna", "writer", "owner"]),
-        what in select(vec!["GetObject a", "PutObject b"]),
+        caller_name in select(vec!["", "anna", "writer", "owner"]),
+        operation in select(vec!["GetObject a", "PutObject b"]),
     ) {
         let denial = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*Object", "Resource": "arn:aws:s3:::bucket/*"});
         others.insert(place.index(others.len() + 1), denial);
-        prop_assert!(!asked(&policy_of(json!(others)), who, what, &[]));
+        prop_assert!(!policy_allows(&policy_of(json!(others)), caller_name, operation, &[]));
     }
 
     #[test]
@@ -65,18 +65,18 @@ proptest! {
         before in statement("Allow"),
         denial in statement("Deny"),
         more in conditions(),
-        said in said(),
-        who in select(vec!["", "anna", "otto"]),
-        what in select(vec!["GetObject a", "PutObject b"]),
+        facts in facts(),
+        caller_name in select(vec!["", "anna", "otto"]),
+        operation in select(vec!["GetObject a", "PutObject b"]),
     ) {
-        let said: Vec<(&str, &[&str])> = said.iter().map(|(name, values)| (*name, values.as_slice())).collect();
+        let facts: Vec<(&str, &[&str])> = facts.iter().map(|(name, values)| (*name, values.as_slice())).collect();
         let mut after = before.clone();
         for (operator, test) in more.as_object().unwrap() {
             if after["Condition"].get(operator).is_none() {
                 after["Condition"][operator] = test.clone();
             }
         }
-        let allowed = |statement: &Value| asked(&policy_of(json!([statement, denial])), who, what, &said);
+        let allowed = |statement: &Value| policy_allows(&policy_of(json!([statement, denial])), caller_name, operation, &facts);
         prop_assert!(allowed(&before) || !allowed(&after));
     }
 
@@ -84,8 +84,8 @@ proptest! {
     fn no_text_makes_the_parser_panic(text in "[{}\\[\\]\",:a-zA-Z0-9$ *]{0,60}", statement in statement("Allow"), cut in any::<proptest::sample::Index>()) {
         let name = BucketName::parse("bucket").unwrap();
         let _ = Policy::parse(&text, &name);
-        let whole = policy_of(json!([statement])).to_string();
-        prop_assert!(Policy::parse(&whole[..cut.index(whole.len())], &name).is_err());
+        let document = policy_of(json!([statement])).to_string();
+        prop_assert!(Policy::parse(&document[..cut.index(document.len())], &name).is_err());
         let _ = Acl::parse(&text);
     }
 }

@@ -10,22 +10,22 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
-use super::call::{BatchGate, Permission, read_body};
+use super::authorization::{BatchAuthorizer, Permission, read_body};
 use super::input::{check_key, check_length, check_read_mode, check_token, in_entry, invalid, key_range, parse_batch};
 use super::item::write_all;
 use super::json::{self, Document, RangeItem};
 use super::range::Cursor;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
-use crate::http::fault::Fault;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::http::error::S3Error;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, RangePage};
 
 const BODY_MAX_BYTES: usize = 16 << 20;
-/// The most entries of an InsertBatch or a DeleteBatch.
+/// The maximum number of entries in an InsertBatch or a DeleteBatch.
 const WRITES_MAX: usize = 10_000;
-/// The most entries of a ReadBatch. Mail clients read every message of a mailbox with one search each.
+/// The maximum number of entries in a ReadBatch. Mail clients read every message of a mailbox with one search each.
 const SEARCHES_MAX: usize = 100_000;
 /// The number of searches that run concurrently. A response holds one page for each of them.
 const CONCURRENT_SEARCHES: usize = 64;
@@ -85,7 +85,7 @@ struct Scan {
 
 /// The response to ReadBatch.
 struct Results<S> {
-    door: Arc<Door<S>>,
+    server: Arc<ServerState<S>>,
     bucket: BucketInfo,
     /// The searches that have not started.
     queued: std::vec::IntoIter<Scan>,
@@ -96,48 +96,54 @@ struct Results<S> {
     is_first: bool,
 }
 
-pub(super) async fn insert<S: ItemStore>(door: &Door<S>, mut call: Call) -> Result<Outcome, Fault> {
-    let body = call.take_body();
-    let gate = BatchGate::new(door, &call, Action::Write).await?;
-    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+    let body = request.take_body();
+    let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
+    let body = read_body(body, &request, BODY_MAX_BYTES).await?;
     let writes = validate(parse_batch(&body, WRITES_MAX)?, Insertion::into_write)?;
-    let bucket = gate.authorize(writes.iter().map(|write| match write.value {
+    let bucket = authorizer.authorize(writes.iter().map(|write| match write.value {
         Some(_) => (Permission::Insert, write.key.partition.as_str()),
         None => (Permission::Delete, write.key.partition.as_str()),
     }))?;
-    write_all(door, &bucket, writes).await
+    write_all(server, &bucket, writes).await
 }
 
-pub(super) async fn read<S: ItemStore>(door: &Arc<Door<S>>, mut call: Call) -> Result<Outcome, Fault> {
-    let body = call.take_body();
-    let gate = BatchGate::new(door, &call, Action::Read).await?;
-    check_read_mode(&call.headers)?;
-    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+pub(super) async fn read<S: ItemStore>(
+    server: &Arc<ServerState<S>>,
+    mut request: S3Request,
+) -> Result<Outcome, S3Error> {
+    let body = request.take_body();
+    let authorizer = BatchAuthorizer::new(server, &request, Action::Read).await?;
+    check_read_mode(&request.headers)?;
+    let body = read_body(body, &request, BODY_MAX_BYTES).await?;
     let scans = validate(parse_batch(&body, SEARCHES_MAX)?, Scan::new)?;
     if scans.is_empty() {
-        return Ok(Outcome::Answer(json::answer(&[(); 0])));
+        return Ok(Outcome::Response(json::response(&[(); 0])));
     }
     let results = Results {
-        door: Arc::clone(door),
-        bucket: gate.authorize(scans.iter().map(|scan| (Permission::Read, scan.partition())))?,
+        server: Arc::clone(server),
+        bucket: authorizer.authorize(scans.iter().map(|scan| (Permission::Read, scan.partition())))?,
         queued: scans.into_iter(),
         started: VecDeque::new(),
         current: None,
         is_first: true,
     };
-    json::stream(results).await.map(Outcome::Answer)
+    json::stream(results).await.map(Outcome::Response)
 }
 
-pub(super) async fn delete<S: ItemStore>(door: &Door<S>, mut call: Call) -> Result<Outcome, Fault> {
-    let body = call.take_body();
-    let gate = BatchGate::new(door, &call, Action::Write).await?;
-    let body = read_body(body, &call, BODY_MAX_BYTES).await?;
+pub(super) async fn delete<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+    let body = request.take_body();
+    let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
+    let body = read_body(body, &request, BODY_MAX_BYTES).await?;
     let deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
     let mut scans = validate(deletions.iter().map(Deletion::search).collect(), Scan::new)?;
-    let bucket = gate.authorize(scans.iter().map(|scan| (Permission::Delete, scan.partition())))?;
+    let bucket = authorizer.authorize(scans.iter().map(|scan| (Permission::Delete, scan.partition())))?;
     let mut counts = Vec::new();
     for group in scans.chunks_mut(CONCURRENT_DELETIONS) {
-        let running: Vec<_> = group.iter_mut().map(|scan| scan.delete(&door.store, &bucket)).collect();
+        let running: Vec<_> = group
+            .iter_mut()
+            .map(|scan| scan.delete(&server.store, &bucket))
+            .collect();
         counts.extend(try_join_all(running).await?);
     }
     let result = |(deletion, deleted_items)| DeletionResult {
@@ -145,10 +151,10 @@ pub(super) async fn delete<S: ItemStore>(door: &Door<S>, mut call: Call) -> Resu
         deleted_items,
     };
     let results: Vec<_> = deletions.into_iter().zip(counts).map(result).collect();
-    Ok(Outcome::Answer(json::answer(&results)))
+    Ok(Outcome::Response(json::response(&results)))
 }
 
-fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, Fault>) -> Result<Vec<U>, Fault> {
+fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, S3Error>) -> Result<Vec<U>, S3Error> {
     let entries = entries.into_iter().enumerate();
     entries
         .map(|(index, entry)| check(entry).map_err(in_entry(index)))
@@ -156,7 +162,7 @@ fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, Fault>) -> Result<V
 }
 
 impl Insertion {
-    fn into_write(self) -> Result<ItemWrite, Fault> {
+    fn into_write(self) -> Result<ItemWrite, S3Error> {
         check_key("partition key", &self.pk)?;
         check_key("sort key", &self.sk)?;
         check_token(self.ct.as_deref())?;
@@ -192,7 +198,7 @@ impl Deletion {
 }
 
 impl Search {
-    fn range(&self) -> Result<KeyRange, Fault> {
+    fn range(&self) -> Result<KeyRange, S3Error> {
         check_key("partition key", &self.partition_key)?;
         if self.single_item {
             if self.prefix.is_some() || self.end.is_some() || self.limit.is_some() || self.reverse {
@@ -217,7 +223,7 @@ impl Search {
 }
 
 impl Scan {
-    fn new(search: Search) -> Result<Scan, Fault> {
+    fn new(search: Search) -> Result<Scan, S3Error> {
         let cursor = Cursor::new(search.range()?, search.limit);
         Ok(Scan { search, cursor })
     }
@@ -279,7 +285,7 @@ impl<S: ItemStore> Results<S> {
         let scans: Vec<Scan> = self.queued.by_ref().take(CONCURRENT_SEARCHES).collect();
         let reads: Vec<_> = scans
             .iter()
-            .map(|scan| scan.read_page(&self.door.store, &self.bucket))
+            .map(|scan| scan.read_page(&self.server.store, &self.bucket))
             .collect();
         let pages = try_join_all(reads).await?;
         self.started = scans.into_iter().zip(pages).collect();
@@ -290,7 +296,7 @@ impl<S: ItemStore> Results<S> {
 impl<S: ItemStore> Document for Results<S> {
     async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         let (mut scan, page) = if let Some(scan) = self.current.take() {
-            let page = scan.read_page(&self.door.store, &self.bucket).await?;
+            let page = scan.read_page(&self.server.store, &self.bucket).await?;
             (scan, page)
         } else {
             if self.started.is_empty() {

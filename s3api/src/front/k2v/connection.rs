@@ -22,12 +22,12 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::{K2v, Progress};
-use crate::front::serve::{self, HEADERS_MAX, Site as _, before_first_request, hand_over, supervise};
-use crate::http::answer::ResponseBody;
+use crate::front::serve::{self, HEADERS_MAX, RequestHandler as _, before_first_request, prepare_response, supervise};
 use crate::http::connection::activity::{Activity, OpenBody};
 use crate::http::connection::peer::Peer;
 use crate::http::connection::rewind::Rewind;
 use crate::http::connection::socket::Socket;
+use crate::http::response::ResponseBody;
 use crate::store::items::ItemStore;
 
 /// How the preface of HTTP/2 starts. No request of HTTP/1 has this method.
@@ -46,7 +46,7 @@ struct Parked {
 
 /// Serves requests from one instance of the library's connection.
 struct Session<S> {
-    site: K2v<S>,
+    handler: K2v<S>,
     peer: Peer,
     activity: Activity,
     /// The response to the placeholder, if the connection was parked.
@@ -55,8 +55,8 @@ struct Session<S> {
 }
 
 /// Serves the requests of one connection.
-pub(super) async fn converse<S: ItemStore, C>(
-    site: &K2v<S>,
+pub(super) async fn serve_requests<S: ItemStore, C>(
+    handler: &K2v<S>,
     connection: C,
     peer: Peer,
     activity: Activity,
@@ -70,13 +70,13 @@ pub(super) async fn converse<S: ItemStore, C>(
     let start = Box::pin(before_first_request(start, &activity, shutdown.clone())).await;
     match start.flatten().map(|start| start.starts_with(HTTP_2_PREFACE)) {
         None => return,
-        Some(true) => return Box::pin(serve::converse(site, connection, peer, activity, shutdown)).await,
+        Some(true) => return Box::pin(serve::serve_requests(handler, connection, peer, activity, shutdown)).await,
         Some(false) => {}
     }
     let mut resumed = None;
     loop {
         let session = Session {
-            site: site.clone(),
+            handler: handler.clone(),
             peer,
             activity: activity.clone(),
             resumed: Mutex::new(resumed),
@@ -89,7 +89,7 @@ pub(super) async fn converse<S: ItemStore, C>(
         resumed = tokio::select! {
             response = parked.response => Some(Box::new(response)),
             () = disconnected(&mut connection) => return,
-            () = activity.dismissed() => return,
+            () = activity.evicted() => return,
         };
         connection.put_back(parked.placeholder.as_bytes());
     }
@@ -109,11 +109,11 @@ impl<S: ItemStore> Session<S> {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (site, activity, parked) = (self.site.clone(), self.activity.clone(), Arc::clone(&self.parked));
+        let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
         let socket = TokioIo::new(Socket::new(connection, activity.clone()));
         let mut http = http1::Builder::new()
             .header_read_timeout(None)
-            .max_buf_size(site.config().header_max_bytes)
+            .max_buf_size(handler.config().header_max_bytes)
             .max_headers(HEADERS_MAX)
             .serve_connection(socket, self);
         let parked = {
@@ -121,7 +121,7 @@ impl<S: ItemStore> Session<S> {
             let mut serving = pin!(supervise(
                 Pin::new(&mut http),
                 close,
-                site.config(),
+                handler.config(),
                 &activity,
                 shutdown
             ));
@@ -151,17 +151,17 @@ impl<S: ItemStore> Service<Request<Incoming>> for Session<S> {
         if let Some(response) = lock(&self.resumed).take() {
             return Box::pin(ready(Ok(*response)));
         }
-        let client = self.site.config().proxies.client(self.peer, request.headers());
+        let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
-        let (site, activity, parked) = (self.site.clone(), self.activity.clone(), Arc::clone(&self.parked));
+        let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
         let (version, placeholder) = (request.version(), placeholder(&request));
         Box::pin(async move {
             let open = activity.open(version);
-            match site.begin(request, &activity).await {
-                Progress::Done(response) => Ok(hand_over(response, version, &activity, open)),
+            match handler.start(request, &activity).await {
+                Progress::Done(response) => Ok(prepare_response(response, version, &activity, open)),
                 Progress::Waiting(response) => {
                     let response =
-                        Box::pin(response.map(move |response| hand_over(response, version, &activity, open)));
+                        Box::pin(response.map(move |response| prepare_response(response, version, &activity, open)));
                     *lock(&parked) = Some(Parked { response, placeholder });
                     pending().await
                 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::header::HeaderMap;
 use serde::de::{DeserializeOwned, Deserializer as _, Error as _, SeqAccess, Visitor};
 
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::uri::Query;
 use crate::store::items::{ITEM_KEY_MAX_BYTES, KeyRange};
@@ -21,11 +21,11 @@ const POLL_TIMEOUT_MAX_S: u64 = 600;
 /// A parser's message quotes the input, which can be long.
 const PARSER_MESSAGE_MAX_CHARACTERS: usize = 300;
 
-pub(super) fn invalid(message: impl Into<Cow<'static, str>>) -> Fault {
-    Fault::with(Code::InvalidRequest, message)
+pub(super) fn invalid(message: impl Into<Cow<'static, str>>) -> S3Error {
+    S3Error::with(Code::InvalidRequest, message)
 }
 
-pub(super) fn check_length(name: &str, length: usize, limit_bytes: usize) -> Result<(), Fault> {
+pub(super) fn check_length(name: &str, length: usize, limit_bytes: usize) -> Result<(), S3Error> {
     if length > limit_bytes {
         return Err(invalid(format!(
             "The {name} has {length} bytes, but the limit is {limit_bytes}."
@@ -35,14 +35,14 @@ pub(super) fn check_length(name: &str, length: usize, limit_bytes: usize) -> Res
 }
 
 /// Validates a partition key or a sort key.
-pub(super) fn check_key(name: &str, key: &str) -> Result<(), Fault> {
+pub(super) fn check_key(name: &str, key: &str) -> Result<(), S3Error> {
     if key.is_empty() {
         return Err(invalid(format!("The {name} must not be empty.")));
     }
     check_length(name, key.len(), ITEM_KEY_MAX_BYTES)
 }
 
-pub(super) fn check_token(token: Option<&str>) -> Result<(), Fault> {
+pub(super) fn check_token(token: Option<&str>) -> Result<(), S3Error> {
     check_length("causality token", token.map_or(0, str::len), TOKEN_MAX_BYTES)
 }
 
@@ -52,7 +52,7 @@ pub(super) fn key_range(
     start: Option<&str>,
     end: Option<&str>,
     reverse: bool,
-) -> Result<KeyRange, Fault> {
+) -> Result<KeyRange, S3Error> {
     for (name, bound) in [("prefix", prefix), ("start key", start), ("end key", end)] {
         check_length(name, bound.map_or(0, str::len), ITEM_KEY_MAX_BYTES)?;
     }
@@ -71,7 +71,7 @@ pub(super) fn key_range(
 }
 
 /// Parses a query parameter. An empty one counts as absent.
-pub(super) fn parameter<T: FromStr>(query: &Query, name: &str, expected: &str) -> Result<Option<T>, Fault> {
+pub(super) fn parameter<T: FromStr>(query: &Query, name: &str, expected: &str) -> Result<Option<T>, S3Error> {
     let malformed = |_| invalid(format!("The query parameter {name} must be {expected}."));
     query.text(name).map(str::parse).transpose().map_err(malformed)
 }
@@ -81,19 +81,19 @@ pub(super) fn poll_timeout(seconds: Option<u64>) -> Duration {
 }
 
 /// Validates the header that allows a non-monotonic read. A monotonic read satisfies either value.
-pub(super) fn check_read_mode(headers: &HeaderMap) -> Result<(), Fault> {
+pub(super) fn check_read_mode(headers: &HeaderMap) -> Result<(), S3Error> {
     match headers::text(headers, "x-garage-non-monotonic-read")? {
         None | Some("true" | "false") => Ok(()),
         Some(_) => Err(Code::InvalidNonMonotonicRead.into()),
     }
 }
 
-pub(super) fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
+pub(super) fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, S3Error> {
     serde_json::from_slice(body).map_err(|error| malformed_json(&error))
 }
 
 /// Parses a JSON array, and stops as soon as it has more than `limit` entries.
-pub(super) fn parse_batch<T: DeserializeOwned>(body: &[u8], limit: usize) -> Result<Vec<T>, Fault> {
+pub(super) fn parse_batch<T: DeserializeOwned>(body: &[u8], limit: usize) -> Result<Vec<T>, S3Error> {
     let mut parser = serde_json::Deserializer::from_slice(body);
     let entries = parser.deserialize_seq(BoundedArray(limit, PhantomData));
     let entries = entries.and_then(|entries| parser.end().map(|()| entries));
@@ -101,11 +101,11 @@ pub(super) fn parse_batch<T: DeserializeOwned>(body: &[u8], limit: usize) -> Res
 }
 
 /// Adds the position of a batch entry to the message of its error.
-pub(super) fn in_entry(index: usize) -> impl FnOnce(Fault) -> Fault {
-    move |fault| Fault::with(fault.code, format!("Batch entry at index {index}: {}", fault.message))
+pub(super) fn in_entry(index: usize) -> impl FnOnce(S3Error) -> S3Error {
+    move |error| S3Error::with(error.code, format!("Batch entry at index {index}: {}", error.message))
 }
 
-fn malformed_json(error: &serde_json::Error) -> Fault {
+fn malformed_json(error: &serde_json::Error) -> S3Error {
     let cause: String = error.to_string().chars().take(PARSER_MESSAGE_MAX_CHARACTERS).collect();
     invalid(format!("The JSON body is not valid: {cause}."))
 }

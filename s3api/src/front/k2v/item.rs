@@ -7,16 +7,16 @@ use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName};
 
 use super::Outcome;
-use super::call::{Permission, authorize, read_body};
+use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_key, check_read_mode, check_token, invalid};
 use super::json::{self, JSON, Values};
 use super::shutdown::Shutdown;
 use crate::bucket::BucketInfo;
-use crate::http::answer::{Answer, Content};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::headers;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::http::response::{Content, S3Response};
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, PolledItem};
 
 const TOKEN_HEADER: &str = "x-garage-causality-token";
@@ -31,77 +31,85 @@ enum Format {
     Either,
 }
 
-pub(super) async fn read<S: ItemStore>(door: &Door<S>, call: Call) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::Read).await?;
-    let (key, format) = (key(&call)?, Format::accepted(&call.headers)?);
-    check_read_mode(&call.headers)?;
-    let item = door.store.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
-    Ok(Outcome::Answer(format.answer(&item)))
+pub(super) async fn read<S: ItemStore>(server: &ServerState<S>, request: S3Request) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::Read).await?;
+    let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
+    check_read_mode(&request.headers)?;
+    let item = server.store.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
+    Ok(Outcome::Response(format.response(&item)))
 }
 
-pub(super) async fn poll<S: ItemStore>(door: &Arc<Door<S>>, call: Call, shutdown: Shutdown) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::Read).await?;
-    let (key, format) = (key(&call)?, Format::accepted(&call.headers)?);
-    check_read_mode(&call.headers)?;
-    let timeout = input::poll_timeout(input::parameter(&call.query, "timeout", "a whole number of seconds")?);
-    let token = call.query.get("causality_token").unwrap_or_default().to_owned();
-    let door = Arc::clone(door);
+pub(super) async fn poll<S: ItemStore>(
+    server: &Arc<ServerState<S>>,
+    request: S3Request,
+    shutdown: Shutdown,
+) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::Read).await?;
+    let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
+    check_read_mode(&request.headers)?;
+    let timeout = input::poll_timeout(input::parameter(
+        &request.query,
+        "timeout",
+        "a whole number of seconds",
+    )?);
+    let token = request.query.get("causality_token").unwrap_or_default().to_owned();
+    let server = Arc::clone(server);
     Ok(Outcome::Poll(Box::pin(async move {
-        let poll = |timeout| door.store.poll_item(&bucket, &key, &token, timeout);
+        let poll = |timeout| server.store.poll_item(&bucket, &key, &token, timeout);
         match shutdown.poll(timeout, poll).await? {
-            PolledItem::Unchanged => Ok(Answer::empty(StatusCode::NOT_MODIFIED)),
-            PolledItem::Changed(item) => Ok(format.answer(&item)),
+            PolledItem::Unchanged => Ok(S3Response::empty(StatusCode::NOT_MODIFIED)),
+            PolledItem::Changed(item) => Ok(format.response(&item)),
             PolledItem::Purged => Err(Code::NoSuchKey.into()),
         }
     })))
 }
 
-pub(super) async fn insert<S: ItemStore>(door: &Door<S>, mut call: Call) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::Insert).await?;
-    let mut write = tombstone(&call)?;
-    let body = read_body(call.take_body(), &call, ITEM_VALUE_MAX_BYTES).await?;
+pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::Insert).await?;
+    let mut write = tombstone(&request)?;
+    let body = read_body(request.take_body(), &request, ITEM_VALUE_MAX_BYTES).await?;
     // The store gets a copy, so that it cannot keep the body charged beyond this request.
     write.value = Some(Bytes::copy_from_slice(&body));
-    write_all(door, &bucket, vec![write]).await
+    write_all(server, &bucket, vec![write]).await
 }
 
-pub(super) async fn delete<S: ItemStore>(door: &Door<S>, call: Call) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::Delete).await?;
-    write_all(door, &bucket, vec![tombstone(&call)?]).await
+pub(super) async fn delete<S: ItemStore>(server: &ServerState<S>, request: S3Request) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::Delete).await?;
+    write_all(server, &bucket, vec![tombstone(&request)?]).await
 }
 
 pub(super) async fn write_all<S: ItemStore>(
-    door: &Door<S>,
+    server: &ServerState<S>,
     bucket: &BucketInfo,
     writes: Vec<ItemWrite>,
-) -> Result<Outcome, Fault> {
-    door.store.write_items(bucket, writes).await?;
-    Ok(Outcome::Answer(Answer::empty(StatusCode::NO_CONTENT)))
+) -> Result<Outcome, S3Error> {
+    server.store.write_items(bucket, writes).await?;
+    Ok(Outcome::Response(S3Response::empty(StatusCode::NO_CONTENT)))
 }
 
-fn key(call: &Call) -> Result<ItemKey, Fault> {
+fn key(request: &S3Request) -> Result<ItemKey, S3Error> {
     let missing = || invalid("The query parameter sort_key is required.");
-    let sort = call.query.get("sort_key").ok_or_else(missing)?;
+    let sort = request.query.get("sort_key").ok_or_else(missing)?;
     check_key("sort key", sort)?;
     Ok(ItemKey {
-        partition: call.object()?.as_str().to_owned(),
+        partition: request.object_key()?.as_str().to_owned(),
         sort: sort.to_owned(),
     })
 }
 
 /// The write of a request, without a value.
-fn tombstone(call: &Call) -> Result<ItemWrite, Fault> {
-    let token = headers::text(&call.headers, TOKEN_HEADER)?;
+fn tombstone(request: &S3Request) -> Result<ItemWrite, S3Error> {
+    let token = headers::text(&request.headers, TOKEN_HEADER)?;
     check_token(token)?;
     Ok(ItemWrite {
-        key: key(call)?,
+        key: key(request)?,
         token: token.map(str::to_owned),
         value: None,
     })
 }
 
 impl Format {
-    fn accepted(headers: &HeaderMap) -> Result<Format, Fault> {
+    fn accepted(headers: &HeaderMap) -> Result<Format, S3Error> {
         let lists = headers
             .get_all(ACCEPT)
             .into_iter()
@@ -124,19 +132,19 @@ impl Format {
         }
     }
 
-    fn answer(self, item: &Item) -> Answer {
-        let answer = match (self, item.values.as_slice()) {
-            (Format::Binary | Format::Either, [Some(value)]) => Answer {
+    fn response(self, item: &Item) -> S3Response {
+        let response = match (self, item.values.as_slice()) {
+            (Format::Binary | Format::Either, [Some(value)]) => S3Response {
                 content: Content::Short(value.clone()),
-                ..Answer::empty(StatusCode::OK).header(CONTENT_TYPE, BINARY)
+                ..S3Response::empty(StatusCode::OK).header(CONTENT_TYPE, BINARY)
             },
             (Format::Binary | Format::Either, [None]) => {
-                Answer::empty(StatusCode::NO_CONTENT).header(CONTENT_TYPE, BINARY)
+                S3Response::empty(StatusCode::NO_CONTENT).header(CONTENT_TYPE, BINARY)
             }
-            (Format::Binary, _) => Answer::empty(StatusCode::CONFLICT),
-            (Format::Json | Format::Either, _) => json::answer(&Values(item)),
+            (Format::Binary, _) => S3Response::empty(StatusCode::CONFLICT),
+            (Format::Json | Format::Either, _) => json::response(&Values(item)),
         };
-        answer.header(HeaderName::from_static(TOKEN_HEADER), &item.token)
+        response.header(HeaderName::from_static(TOKEN_HEADER), &item.token)
     }
 }
 

@@ -7,8 +7,8 @@ use hyper::{Method, StatusCode};
 use serde::{Serialize, Serializer};
 
 use crate::error::StoreError;
-use crate::http::answer::{Answer, Content, Occasion};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::{Content, ResponseContext, S3Response};
 use crate::store::items::Item;
 
 pub(super) const JSON: &str = "application/json";
@@ -62,14 +62,14 @@ pub(super) fn open_array_field(out: &mut Vec<u8>, object: &impl Serialize, name:
     out.extend_from_slice(b":[");
 }
 
-pub(super) fn answer(value: &impl Serialize) -> Answer {
+pub(super) fn response(value: &impl Serialize) -> S3Response {
     let mut out = Vec::new();
     write(&mut out, value);
     with_content(Content::Short(out.into()))
 }
 
 /// Responds with a document of any length. If it fails after its first chunk, the response is aborted.
-pub(super) async fn stream(mut document: impl Document) -> Result<Answer, Fault> {
+pub(super) async fn stream(mut document: impl Document) -> Result<S3Response, S3Error> {
     let (first, is_complete) = next_chunk(&mut document).await?;
     if is_complete {
         return Ok(with_content(Content::Short(first)));
@@ -91,16 +91,16 @@ async fn next_chunk(document: &mut impl Document) -> Result<(Bytes, bool), Store
     Ok((out.into(), is_complete))
 }
 
-fn with_content(content: Content) -> Answer {
-    let answer = Answer {
+fn with_content(content: Content) -> S3Response {
+    let response = S3Response {
         content,
-        ..Answer::empty(StatusCode::OK)
+        ..S3Response::empty(StatusCode::OK)
     };
-    answer.header(CONTENT_TYPE, JSON)
+    response.header(CONTENT_TYPE, JSON)
 }
 
 /// Replaces the S3 error codes for which K2V has other names. The message stays.
-pub(super) fn with_k2v_code(fault: Fault) -> Fault {
+pub(super) fn with_k2v_code(error: S3Error) -> S3Error {
     const RENAMED: [(Code, Code); 7] = [
         (Code::InvalidAccessKeyId, Code::AccessDenied),
         (Code::SignatureDoesNotMatch, Code::AccessDenied),
@@ -110,14 +110,14 @@ pub(super) fn with_k2v_code(fault: Fault) -> Fault {
         (Code::InvalidArgument, Code::InvalidRequest),
         (Code::InvalidURI, Code::InvalidRequest),
     ];
-    let renamed = RENAMED.into_iter().find(|(s3, _)| *s3 == fault.code);
-    Fault {
-        code: renamed.map_or(fault.code, |(_, k2v)| k2v),
-        ..fault
+    let renamed = RENAMED.into_iter().find(|(s3, _)| *s3 == error.code);
+    S3Error {
+        code: renamed.map_or(error.code, |(_, k2v)| k2v),
+        ..error
     }
 }
 
-pub(super) fn error(fault: &Fault, occasion: &Occasion, region: &str) -> Answer {
+pub(super) fn error(error: &S3Error, response_context: &ResponseContext, region: &str) -> S3Response {
     #[derive(Serialize)]
     struct Error<'e> {
         code: &'e str,
@@ -125,20 +125,20 @@ pub(super) fn error(fault: &Fault, occasion: &Occasion, region: &str) -> Answer 
         region: &'e str,
         path: &'e str,
     }
-    let mut answer = answer(&Error {
-        code: fault.code.name(),
-        message: &fault.message,
+    let mut response = response(&Error {
+        code: error.code.name(),
+        message: &error.message,
         region,
-        path: &occasion.resource,
+        path: &response_context.resource,
     });
-    answer.status = fault.code.status();
-    if occasion.method == Method::HEAD {
-        answer.content = Content::Absent(answer.body_bytes());
+    response.status = error.code.status();
+    if response_context.method == Method::HEAD {
+        response.content = Content::Absent(response.body_bytes());
     }
-    for (name, value) in &fault.headers {
-        answer = answer.header(HeaderName::from_static(name), value);
+    for (name, value) in &error.headers {
+        response = response.header(HeaderName::from_static(name), value);
     }
-    answer
+    response
 }
 
 #[cfg(test)]

@@ -6,19 +6,19 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
-use super::call::{Permission, authorize, read_body};
+use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_length, check_read_mode, key_range, parameter};
 use super::json::{self, Document, RangeItem};
 use super::shutdown::Shutdown;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
-use crate::http::answer::Answer;
-use crate::http::fault::Fault;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::http::error::S3Error;
+use crate::http::response::S3Response;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::items::{ItemStore, KeyRange, RangePage};
 
-/// The most entries that are requested from the store at once.
+/// The maximum number of entries that are requested from the store at once.
 const PAGE_MAX_ENTRIES: usize = 1000;
 const MARKER_MAX_BYTES: usize = 1 << 20;
 const POLL_BODY_MAX_BYTES: usize = 2 * MARKER_MAX_BYTES;
@@ -36,10 +36,10 @@ pub(super) struct Cursor {
 impl Cursor {
     pub(super) fn new(range: KeyRange, limit: Option<u64>) -> Cursor {
         // One entry beyond the limit supplies `nextStart`.
-        let wanted = limit.and_then(|limit| usize::try_from(limit).ok()?.checked_add(1));
+        let needed = limit.and_then(|limit| usize::try_from(limit).ok()?.checked_add(1));
         Cursor {
             range,
-            page_limit: wanted.map_or(PAGE_MAX_ENTRIES, |wanted| wanted.min(PAGE_MAX_ENTRIES)),
+            page_limit: needed.map_or(PAGE_MAX_ENTRIES, |needed| needed.min(PAGE_MAX_ENTRIES)),
             limit,
             written: 0,
         }
@@ -100,31 +100,34 @@ struct IndexEntry<'k> {
 
 /// The response to ReadIndex.
 struct Index<S> {
-    door: Arc<Door<S>>,
+    server: Arc<ServerState<S>>,
     bucket: BucketInfo,
     /// Taken when the response starts, which repeats it.
     query: Option<IndexQuery>,
     cursor: Cursor,
 }
 
-pub(super) async fn read_index<S: ItemStore>(door: &Arc<Door<S>>, call: Call) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::List).await?;
-    check_read_mode(&call.headers)?;
-    let [prefix, start, end] = ["prefix", "start", "end"].map(|name| call.query.text(name));
+pub(super) async fn read_index<S: ItemStore>(
+    server: &Arc<ServerState<S>>,
+    request: S3Request,
+) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::List).await?;
+    check_read_mode(&request.headers)?;
+    let [prefix, start, end] = ["prefix", "start", "end"].map(|name| request.query.text(name));
     let query = IndexQuery {
         prefix: prefix.map(str::to_owned),
         start: start.map(str::to_owned),
         end: end.map(str::to_owned),
-        limit: parameter(&call.query, "limit", "a non-negative integer")?,
-        reverse: parameter(&call.query, "reverse", "true or false")?.unwrap_or(false),
+        limit: parameter(&request.query, "limit", "a non-negative integer")?,
+        reverse: parameter(&request.query, "reverse", "true or false")?.unwrap_or(false),
     };
     let index = Index {
-        door: Arc::clone(door),
+        server: Arc::clone(server),
         bucket,
         cursor: Cursor::new(key_range(prefix, start, end, query.reverse)?, query.limit),
         query: Some(query),
     };
-    json::stream(index).await.map(Outcome::Answer)
+    json::stream(index).await.map(Outcome::Response)
 }
 
 impl<S: ItemStore> Document for Index<S> {
@@ -132,7 +135,7 @@ impl<S: ItemStore> Document for Index<S> {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");
         }
-        let (store, cursor) = (&self.door.store, &mut self.cursor);
+        let (store, cursor) = (&self.server.store, &mut self.cursor);
         let page = store.read_index(&self.bucket, &cursor.range, cursor.page_limit).await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
             let entry = IndexEntry {
@@ -165,13 +168,13 @@ struct PollResult<'c> {
 }
 
 pub(super) async fn poll<S: ItemStore>(
-    door: &Arc<Door<S>>,
-    mut call: Call,
+    server: &Arc<ServerState<S>>,
+    mut request: S3Request,
     shutdown: Shutdown,
-) -> Result<Outcome, Fault> {
-    let bucket = authorize(door, &call, Permission::Read).await?;
-    check_read_mode(&call.headers)?;
-    let query: PollQuery = input::parse_object(&read_body(call.take_body(), &call, POLL_BODY_MAX_BYTES).await?)?;
+) -> Result<Outcome, S3Error> {
+    let bucket = authorize(server, &request, Permission::Read).await?;
+    check_read_mode(&request.headers)?;
+    let query: PollQuery = input::parse_object(&read_body(request.take_body(), &request, POLL_BODY_MAX_BYTES).await?)?;
     let range = key_range(
         query.prefix.as_deref(),
         query.start.as_deref(),
@@ -180,13 +183,13 @@ pub(super) async fn poll<S: ItemStore>(
     )?;
     let (marker, timeout) = (query.seen_marker, input::poll_timeout(query.timeout));
     check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
-    let (door, partition, can_wait) = (Arc::clone(door), call.object()?, marker.is_some());
+    let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
     let poll = Box::pin(async move {
-        let poll = |timeout| (door.store).poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout);
+        let poll = |timeout| (server.store).poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout);
         let Some(changes) = shutdown.poll(timeout, poll).await? else {
-            return Ok(Answer::empty(StatusCode::NOT_MODIFIED));
+            return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));
         };
-        Ok(json::answer(&PollResult {
+        Ok(json::response(&PollResult {
             items: changes
                 .items
                 .iter()
@@ -197,6 +200,6 @@ pub(super) async fn poll<S: ItemStore>(
     });
     match can_wait {
         true => Ok(Outcome::Poll(poll)),
-        false => poll.await.map(Outcome::Answer),
+        false => poll.await.map(Outcome::Response),
     }
 }

@@ -6,7 +6,7 @@ use hyper::Method;
 
 use super::input::{check_key, invalid};
 use crate::bucket::BucketName;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::uri::{Query, Target, decode};
 use crate::object::ObjectKey;
 use crate::routing::operation::{Operation, Scope, Support};
@@ -26,7 +26,7 @@ pub(super) enum Route {
 
 /// Parses `/BUCKET` or `/BUCKET/PARTITION_KEY`. The partition key takes the place of an object key. As in Garage, unencoded
 /// slashes at its start are not part of it.
-pub(super) fn target(path: &str) -> Result<Target, Fault> {
+pub(super) fn target(path: &str) -> Result<Target, S3Error> {
     let path = path.trim_start_matches('/');
     let (bucket, partition) = path.split_once('/').unwrap_or((path, ""));
     if bucket.is_empty() {
@@ -40,13 +40,13 @@ pub(super) fn target(path: &str) -> Result<Target, Fault> {
 }
 
 /// Validates a partition key, and returns the object key that stands for it in a bucket policy.
-pub(super) fn partition_resource(partition: &str) -> Result<ObjectKey, Fault> {
+pub(super) fn partition_resource(partition: &str) -> Result<ObjectKey, S3Error> {
     check_key("partition key", partition)?;
     ObjectKey::parse(partition).map_err(|_| Code::KeyTooLongError.into())
 }
 
 impl Route {
-    pub(super) fn of(method: &Method, target: &Target, query: &Query) -> Result<Route, Fault> {
+    pub(super) fn of(method: &Method, target: &Target, query: &Query) -> Result<Route, S3Error> {
         let mut names = BTreeSet::new();
         if let Some((name, _)) = query.iter().find(|(name, _)| !names.insert(*name)) {
             return Err(invalid(format!("The query parameter {name:?} must not be repeated.")));

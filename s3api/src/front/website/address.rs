@@ -1,4 +1,4 @@
-//! The address of a request for a website, and where a redirect leads from there.
+//! The URL of a website request, and the resolution of redirects relative to it.
 
 use crate::http::uri;
 
@@ -11,9 +11,9 @@ pub(super) struct Origin<'r> {
     port: Option<u16>,
 }
 
-/// A request for a page.
+/// The URL of a request for a page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Asked<'r> {
+pub(super) struct PageUrl<'r> {
     pub(super) origin: Origin<'r>,
     /// The path as it was sent.
     pub(super) path: &'r str,
@@ -42,9 +42,9 @@ impl<'r> Origin<'r> {
     }
 }
 
-impl<'r> Asked<'r> {
+impl<'r> PageUrl<'r> {
     /// The request that a browser sends after a redirect to `location`; `None` if it goes to another host or port.
-    pub(super) fn follow<'l>(&self, location: &'l str) -> Option<Asked<'l>>
+    pub(super) fn follow<'l>(&self, location: &'l str) -> Option<PageUrl<'l>>
     where
         'r: 'l,
     {
@@ -68,8 +68,8 @@ impl<'r> Asked<'r> {
             .filter(|rest| rest.starts_with('/'))
             .unwrap_or(path);
         let key = uri::decode(path.strip_prefix('/')?).ok()?;
-        let is_here = origin.host.eq_ignore_ascii_case(self.origin.host) && origin.port == self.origin.port;
-        is_here.then_some(Asked {
+        let is_same_site = origin.host.eq_ignore_ascii_case(self.origin.host) && origin.port == self.origin.port;
+        is_same_site.then_some(PageUrl {
             origin,
             path,
             query,
@@ -77,7 +77,7 @@ impl<'r> Asked<'r> {
         })
     }
 
-    /// Whether a redirect to `location` leads to this very page.
+    /// Whether a redirect to `location` leads back to this page.
     pub(super) fn is_at(&self, location: &str) -> bool {
         let next = self.follow(location);
         next.is_some_and(|next| next.origin.secure == self.origin.secure && next.key == self.key)

@@ -1,11 +1,12 @@
-//! Buckets as websites: pages for browsers, on a port of their own.
+//! Static website hosting, on a dedicated port.
 //!
-//! The name of the host says which bucket is meant: `BUCKET.localhost`, `BUCKET.` and a domain of the operator's, or a whole
-//! name that is also the name of a bucket. Who sets a website for a bucket publishes its objects there: they are read in the
-//! name of the bucket's owner, and no signature is asked for. If the bucket's policy grants anonymous reads, the website serves
-//! only the objects that anonymous users may read through the S3 API. A `Deny` and the public-access block always apply.
+//! The host name selects the bucket. It is `BUCKET.localhost`, `BUCKET.` followed by the configured domain, or exactly
+//! the name of a bucket. A website configuration publishes the bucket's objects: they are read on behalf of the bucket
+//! owner, and no signature is required. If the bucket's policy grants anonymous reads, the website serves only the
+//! objects that anonymous users may read through the S3 API. A `Deny` and the public-access block always apply.
 //!
-//! `settings/website.rs` reads what the owner has set, [`route`] decides, and this file looks up and answers.
+//! `settings/website.rs` parses the configuration, `route` maps a path to an object or a redirect, and this file reads
+//! the objects and builds the responses.
 
 mod address;
 mod page;
@@ -28,43 +29,44 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::serve::{Site, serve};
-use super::{FrontDoor, host, pages};
+use super::serve::{RequestHandler, serve};
+use super::{S3Server, cors, host};
 use crate::auth::Payload;
-use crate::auth::source::Arrival;
+use crate::auth::source::UnreadBody;
 use crate::bucket::{Access, AccessKey, Action, BucketId, BucketInfo, BucketName, Caller, EVERYONE, Grant};
 use crate::error::StoreError;
-use crate::http::answer::{Answer, Content, Occasion, ResponseBody, respond};
 use crate::http::connection::activity::Activity;
 use crate::http::connection::now;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
-use crate::http::fault::{Code, Fault};
-use crate::http::intake::{Intake, Prospect};
-use crate::http::notes::Entry;
+use crate::http::error::{Code, S3Error};
+use crate::http::raw_body::{KeepAlive, RawBody};
+use crate::http::request_log::LogEntry;
+use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::object::ObjectKey;
 use crate::reads::{Guarantee, SESSION, offline};
 use crate::routing::headers::LOCK;
 use crate::routing::operation::Operation;
 use crate::s3::caching::Route;
-use crate::s3::call::Call;
-use crate::s3::config::{FrontDoorConfig, Served};
+use crate::s3::config::{RequestMetrics, S3ServerConfig};
 use crate::s3::consistency::{self, ModalRead};
-use crate::s3::door::Door;
+use crate::s3::context::{FORWARDED_SCHEME, RequestContext};
 use crate::s3::ops;
-use crate::s3::scene::{FORWARDED_SCHEME, Scene};
-use crate::settings::cors::PageRequest;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
+use crate::settings::cors::CorsRequest;
 use crate::settings::website::{Pages, Website};
 use crate::settings::{Setting, Settings};
 use crate::store::ObjectStore;
-use address::{Asked, Origin};
+use address::{Origin, PageUrl};
+use page::{Failure, without_body};
 use route::{Redirects, Step};
 
-/// How requests for websites are called in [`Served`].
+/// The operation name of website requests in [`RequestMetrics`].
 const OPERATION: &str = "Website";
-/// What of a request is about the object.
-const PASSED: [HeaderName; 6] = [
+/// The request headers that are forwarded to the read of the object.
+const FORWARDED_HEADERS: [HeaderName; 6] = [
     IF_MATCH,
     IF_MODIFIED_SINCE,
     IF_NONE_MATCH,
@@ -75,50 +77,44 @@ const PASSED: [HeaderName; 6] = [
 const REDIRECT_HEADER: &str = "x-amz-website-redirect-location";
 /// The longest chain of redirects within one website. A longer one counts as a loop.
 const REDIRECTS_MAX: usize = 10;
-/// How many websites are kept ready for use.
-const READY_MAX: usize = 1_000;
+/// The maximum number of cached website configurations.
+const CACHED_WEBSITES_MAX: usize = 1_000;
 
-/// Serves buckets as websites. Clones share everything.
+/// Serves buckets as websites. Clones share all state.
 pub struct Websites<S>(Arc<Shared<S>>);
 
 struct Shared<S> {
-    door: Arc<Door<S>>,
+    server: Arc<ServerState<S>>,
     domain: Option<String>,
-    /// Websites by their buckets.
-    ready: Mutex<HashMap<BucketId, Ready>>,
-    /// Makes the request ids of this process differ from those of others.
+    /// The parsed website configuration of each recently used bucket.
+    cache: Mutex<HashMap<BucketId, CachedWebsite>>,
+    /// Makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
 }
 
-/// A website, and the settings that it was read from.
-type Ready = (Arc<Settings>, Arc<Website>);
+/// A website configuration, and the settings that it was parsed from.
+type CachedWebsite = (Arc<Settings>, Arc<Website>);
 
 /// A request for a page.
 #[derive(Clone, Copy)]
 struct Visit<'r> {
     parts: &'r Parts,
-    intake: &'r Intake,
+    raw_body: &'r RawBody,
     bucket: &'r BucketInfo,
     redirects: Redirects,
     /// Whether the page is only looked up to see if it redirects.
     is_probe: bool,
 }
 
-/// What went wrong, and after that with the website's own page for errors.
-struct Failure {
-    fault: Fault,
-    document: Option<Fault>,
-}
-
-impl<S: ObjectStore> FrontDoor<S> {
-    /// The websites in the same store, with the same limits. Buckets are found in front of `domain` too, which is written without
-    /// a leading dot.
+impl<S: ObjectStore> S3Server<S> {
+    /// Creates a website server with the same store and limits. `domain` is an additional base domain for buckets,
+    /// without a leading dot.
     pub fn websites(&self, domain: Option<String>) -> Websites<S> {
         Websites(Arc::new(Shared {
-            door: Arc::clone(&self.door),
+            server: Arc::clone(&self.state),
             domain,
-            ready: Mutex::default(),
+            cache: Mutex::default(),
             seed: RandomState::new().hash_one("request ids of websites"),
             requests: AtomicU64::new(0),
         }))
@@ -126,18 +122,23 @@ impl<S: ObjectStore> FrontDoor<S> {
 }
 
 impl<S: ObjectStore> Websites<S> {
-    /// Serves the ports until `shutdown` ends, as [`FrontDoor::serve`] does.
+    /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(self, ports, shutdown).await;
     }
 
-    /// The answer to a request; `allowed` become the headers that let a page of another site have it.
-    async fn find(&self, parts: &Parts, intake: &Intake, allowed: &mut HeaderMap) -> Result<Answer, Failure> {
+    /// Builds the response to a request. Adds the CORS headers to `cors_headers`, because they also apply to an error.
+    async fn build_response(
+        &self,
+        parts: &Parts,
+        raw_body: &RawBody,
+        cors_headers: &mut HeaderMap,
+    ) -> Result<S3Response, Failure> {
         if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(&parts.method) {
-            let fault = Fault::new(Code::MethodNotAllowed).field("Method", parts.method.as_str());
-            return Err(fault.header("allow", "GET, HEAD, OPTIONS").into());
+            let error = S3Error::new(Code::MethodNotAllowed).field("Method", parts.method.as_str());
+            return Err(error.header("allow", "GET, HEAD, OPTIONS").into());
         }
-        // A client that lies about the scheme misdirects only itself.
+        // A client that forges the scheme misdirects only itself.
         let is_proxied_tls = parts
             .headers
             .get(FORWARDED_SCHEME)
@@ -145,22 +146,24 @@ impl<S: ObjectStore> Websites<S> {
         let is_tls = parts.extensions.get::<Peer>().is_some_and(|peer| peer.secure);
         let origin = Origin::new(is_tls || is_proxied_tls, host(parts));
         let bucket = self.bucket(origin.host).await?;
-        intake.notes.visit(&bucket.name, parts.uri.path());
-        let rules = self.0.door.page_rules(&bucket).await?;
+        raw_body.details.website_request(&bucket.name, parts.uri.path());
+        let rules = self.0.server.cors_rules(&bucket).await?;
         if rules.is_some() {
-            pages::vary_by_origin(allowed);
+            cors::vary_by_origin(cors_headers);
         }
         let website = self.website(&bucket).await?;
-        let page = PageRequest::of(&parts.method, &parts.headers);
+        let page = CorsRequest::of(&parts.method, &parts.headers);
         let granted = page.zip(rules).and_then(|(page, rules)| rules.allow(&page));
         let is_granted = granted.is_some();
-        allowed.extend(granted.into_iter().flatten());
+        cors_headers.extend(granted.into_iter().flatten());
         if parts.method == Method::OPTIONS {
-            let forbidden = || Fault::from(Code::AccessForbidden).into();
-            return is_granted.then(|| Answer::empty(StatusCode::OK)).ok_or_else(forbidden);
+            let forbidden = || S3Error::from(Code::AccessForbidden).into();
+            return is_granted
+                .then(|| S3Response::empty(StatusCode::OK))
+                .ok_or_else(forbidden);
         }
         let path = parts.uri.path();
-        let asked = Asked {
+        let url = PageUrl {
             origin,
             path,
             query: parts.uri.query(),
@@ -168,44 +171,44 @@ impl<S: ObjectStore> Websites<S> {
         };
         let mut visit = Visit {
             parts,
-            intake,
+            raw_body,
             bucket: &bucket,
             redirects: Redirects::Allowed,
             is_probe: false,
         };
         let pages = match &*website {
-            Website::Here(pages) => pages,
-            Website::Elsewhere(place) => {
+            Website::Serve(pages) => pages,
+            Website::RedirectAll(place) => {
                 let text = "RedirectAllRequestsTo points to this website itself.";
                 let redirect = place
-                    .redirect(&asked)
-                    .ok_or_else(|| Fault::with(Code::InvalidRequest, text))?;
-                return Ok(self.take(&visit, redirect).await?);
+                    .redirect(&url)
+                    .ok_or_else(|| S3Error::with(Code::InvalidRequest, text))?;
+                return Ok(self.execute(&visit, redirect).await?);
             }
         };
-        let answer = self.show(&visit, pages, &asked).await?;
-        if let Some(location) = redirect_location(&answer)
-            && Box::pin(self.is_loop(&visit, pages, &asked, location)).await
+        let response = self.serve_page(&visit, pages, &url).await?;
+        if let Some(location) = redirect_location(&response)
+            && Box::pin(self.is_loop(&visit, pages, &url, location)).await
         {
             visit.redirects = Redirects::Ignored;
-            return Box::pin(self.show(&visit, pages, &asked)).await;
+            return Box::pin(self.serve_page(&visit, pages, &url)).await;
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Whether a browser that follows `location` would be redirected within this website without end.
-    async fn is_loop(&self, visit: &Visit<'_>, pages: &Pages, asked: &Asked<'_>, mut location: String) -> bool {
+    /// Whether a browser that follows `location` would enter a redirect loop within this website.
+    async fn is_loop(&self, visit: &Visit<'_>, pages: &Pages, url: &PageUrl<'_>, mut location: String) -> bool {
         let probe = Visit {
             is_probe: true,
             ..*visit
         };
-        let mut from = asked.clone();
+        let mut from = url.clone();
         for _ in 0..REDIRECTS_MAX {
             let Some(next) = from.follow(&location) else {
                 return false;
             };
-            let (secure, answer) = (next.origin.secure, self.show(&probe, pages, &next).await);
-            let Some(further) = answer.ok().as_ref().and_then(redirect_location) else {
+            let (secure, response) = (next.origin.secure, self.serve_page(&probe, pages, &next).await);
+            let Some(further) = response.ok().as_ref().and_then(redirect_location) else {
                 return false;
             };
             (from.origin.secure, location) = (secure, further);
@@ -221,71 +224,72 @@ impl<S: ObjectStore> Websites<S> {
     }
 
     /// The bucket with one of the names that the host may stand for.
-    async fn bucket(&self, host: &str) -> Result<BucketInfo, Fault> {
+    async fn bucket(&self, host: &str) -> Result<BucketInfo, S3Error> {
         for name in self.names(host) {
-            match self.0.door.store.bucket(&name).await {
+            match self.0.server.store.bucket(&name).await {
                 Err(StoreError::NoSuchBucket) => {}
                 found => return Ok(found?),
             }
         }
-        Err(Fault::new(Code::NoSuchBucket).field("BucketName", host))
+        Err(S3Error::new(Code::NoSuchBucket).field("BucketName", host))
     }
 
-    /// What the owner of the bucket has set.
-    async fn website(&self, bucket: &BucketInfo) -> Result<Arc<Website>, Fault> {
-        let settings = self.0.door.store.settings(bucket).await?;
-        let ready = || self.0.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((from, website)) = ready().get(&bucket.id)
+    /// The bucket's website configuration, from the cache if its settings have not changed.
+    async fn website(&self, bucket: &BucketInfo) -> Result<Arc<Website>, S3Error> {
+        let settings = self.0.server.store.settings(bucket).await?;
+        let cache = || self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((from, website)) = cache().get(&bucket.id)
             && Arc::ptr_eq(from, &settings)
         {
             return Ok(Arc::clone(website));
         }
-        let none = || Fault::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
+        let none = || S3Error::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
         let website = Arc::new(Website::read(settings.get(Setting::Website).ok_or_else(none)?)?);
-        let mut ready = ready();
-        if ready.len() >= READY_MAX {
-            ready.clear();
+        let mut cache = cache();
+        if cache.len() >= CACHED_WEBSITES_MAX {
+            cache.clear();
         }
-        ready.insert(bucket.id, (settings, Arc::clone(&website)));
+        cache.insert(bucket.id, (settings, Arc::clone(&website)));
         Ok(website)
     }
 
-    async fn show(&self, visit: &Visit<'_>, pages: &Pages, asked: &Asked<'_>) -> Result<Answer, Failure> {
-        let fault = match self.take(visit, pages.first(asked, visit.redirects)).await {
-            Ok(answer) => return Ok(answer),
-            Err(fault) => fault,
+    async fn serve_page(&self, visit: &Visit<'_>, pages: &Pages, url: &PageUrl<'_>) -> Result<S3Response, Failure> {
+        let error = match self.execute(visit, pages.route(url, visit.redirects)).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
         };
         // A policy for `docs/*` does not cover `docs`.
-        if [Code::NoSuchKey, Code::AccessDenied].contains(&fault.code)
+        if [Code::NoSuchKey, Code::AccessDenied].contains(&error.code)
             && visit.redirects == Redirects::Allowed
-            && let Some((page, redirect)) = pages.folder(asked)
-            && self.has(visit, page).await?
+            && let Some((page, redirect)) = pages.directory_redirect(url)
+            && self.is_readable(visit, page).await?
         {
-            return Ok(self.take(visit, redirect).await?);
+            return Ok(self.execute(visit, redirect).await?);
         }
-        // These are about what the client has, not about the page.
-        let is_about_page = ![Code::PreconditionFailed, Code::InvalidRange].contains(&fault.code);
-        let instead = pages
-            .after(asked, fault.code.status(), visit.redirects)
+        // These errors result from the client's conditional or range headers, so routing rules and the error document
+        // do not apply.
+        let is_about_page = ![Code::PreconditionFailed, Code::InvalidRange].contains(&error.code);
+        let fallback = pages
+            .route_error(url, error.code.status(), visit.redirects)
             .filter(|_| is_about_page);
-        let Some(instead) = instead else {
-            return Err(fault.into());
+        let Some(fallback) = fallback else {
+            return Err(error.into());
         };
-        self.take(visit, instead).await.map_err(|document| Failure {
-            fault,
+        self.execute(visit, fallback).await.map_err(|document| Failure {
+            error,
             document: Some(document),
         })
     }
 
-    async fn has(&self, visit: &Visit<'_>, key: String) -> Result<bool, Fault> {
+    async fn is_readable(&self, visit: &Visit<'_>, key: String) -> Result<bool, S3Error> {
         let Ok(key) = ObjectKey::parse(key) else {
             return Ok(false);
         };
-        match self.admit(visit, &key).await {
-            Err(fault) if fault.code == Code::AccessDenied => return Ok(false),
-            admitted => admitted?,
+        match self.authorize(visit, &key).await {
+            Err(error) if error.code == Code::AccessDenied => return Ok(false),
+            authorized => authorized?,
         }
-        let store = &self.0.door.store;
+        let store = &self.0.server.store;
         let modal = ModalRead::of(&HeaderMap::new(), &*store.settings(visit.bucket).await?, false)?;
         let guarantee = modal.map_or(Guarantee::Linearizable, |modal| modal.guarantee);
         match store.head_object_with(visit.bucket, &key, None, guarantee).await.result {
@@ -295,28 +299,31 @@ impl<S: ObjectStore> Websites<S> {
         }
     }
 
-    async fn take(&self, visit: &Visit<'_>, step: Step) -> Result<Answer, Fault> {
+    async fn execute(&self, visit: &Visit<'_>, step: Step) -> Result<S3Response, S3Error> {
         match step {
-            Step::Redirect { location, status } => Ok(Answer::empty(status).header(LOCATION, location)),
-            Step::Show { key, status } if status == StatusCode::OK => {
-                let passed = PASSED.into_iter().filter(|_| !visit.is_probe).filter_map(|name| {
-                    let value = visit.parts.headers.get(&name)?.clone();
-                    Some((name, value))
-                });
-                let answer = self.read(visit, key, passed.collect()).await?;
-                let location = answer.headers.get(REDIRECT_HEADER);
+            Step::Redirect { location, status } => Ok(S3Response::empty(status).header(LOCATION, location)),
+            Step::Serve { key, status } if status == StatusCode::OK => {
+                let forwarded = FORWARDED_HEADERS
+                    .into_iter()
+                    .filter(|_| !visit.is_probe)
+                    .filter_map(|name| {
+                        let value = visit.parts.headers.get(&name)?.clone();
+                        Some((name, value))
+                    });
+                let response = self.read(visit, key, forwarded.collect()).await?;
+                let location = response.headers.get(REDIRECT_HEADER);
                 Ok(match location.filter(|_| visit.redirects == Redirects::Allowed) {
-                    None => answer,
+                    None => response,
                     Some(location) => {
                         let location = HeaderMap::from_iter([(LOCATION, location.clone())]);
-                        Answer {
+                        S3Response {
                             headers: location,
-                            ..Answer::empty(StatusCode::MOVED_PERMANENTLY)
+                            ..S3Response::empty(StatusCode::MOVED_PERMANENTLY)
                         }
                     }
                 })
             }
-            Step::Show { key, status } => Ok(Answer {
+            Step::Serve { key, status } => Ok(S3Response {
                 status,
                 ..self.read(visit, key, HeaderMap::new()).await?
             }),
@@ -325,50 +332,54 @@ impl<S: ObjectStore> Websites<S> {
 
     /// Authorises a visitor as an anonymous user. Unless the policy grants anonymous reads, the website itself grants them for the
     /// whole bucket.
-    async fn admit(&self, visit: &Visit<'_>, key: &ObjectKey) -> Result<(), Fault> {
-        let (_, mut call) = self.call(visit, key, visit.parts.headers.clone(), Caller::Anonymous)?;
+    async fn authorize(&self, visit: &Visit<'_>, key: &ObjectKey) -> Result<(), S3Error> {
+        let (_, mut request) = self.object_request(visit, key, visit.parts.headers.clone(), Caller::Anonymous)?;
         // Visitors do not choose a read mode.
-        consistency::remove_choice(&mut call.headers);
-        let mut gate = call.gate(&self.0.door).await?;
-        if !gate.rules().policy_grants_anonymous_reads() {
-            gate.bucket.grants.push(Grant {
+        consistency::remove_choice(&mut request.headers);
+        let mut authorizer = request.authorizer(&self.0.server).await?;
+        if !authorizer.rules().policy_grants_anonymous_reads() {
+            authorizer.bucket.grants.push(Grant {
                 key: AccessKey(EVERYONE.to_owned()),
                 access: Access::Read,
             });
         }
-        gate.require(&self.0.door, "GetObject", Action::Read, Some(key)).await
+        authorizer
+            .require(&self.0.server, "GetObject", Action::Read, Some(key))
+            .await
     }
 
-    /// Reads an object as its owner would, if the visitor may have it.
-    async fn read(&self, visit: &Visit<'_>, key: String, mut headers: HeaderMap) -> Result<Answer, Fault> {
+    /// Authorises the visitor, and then reads the object on behalf of the bucket owner.
+    async fn read(&self, visit: &Visit<'_>, key: String, mut headers: HeaderMap) -> Result<S3Response, S3Error> {
         let key = ObjectKey::parse(key).map_err(|_| Code::KeyTooLongError)?;
-        self.admit(visit, &key).await?;
-        // Denials that ask for these are meant for visitors, and count for the owner too.
+        self.authorize(visit, &key).await?;
+        // A `Deny` with conditions on these headers is aimed at visitors but also applies to the owner, so the read
+        // must have them.
         for name in [REFERER, USER_AGENT] {
             headers.extend(visit.parts.headers.get(&name).map(|value| (name, value.clone())));
         }
-        let (operation, mut call) = self.call(visit, &key, headers, Caller::Key(visit.bucket.owner.clone()))?;
+        let (operation, mut request) =
+            self.object_request(visit, &key, headers, Caller::Key(visit.bucket.owner.clone()))?;
         let is_requested = uri::decode(visit.parts.uri.path())?.strip_prefix('/') == Some(key.as_str());
-        call.scene.route = match is_requested {
+        request.context.route = match is_requested {
             true => Route::Website,
             false => Route::WebsiteSubstitute,
         };
-        let mut answer = ops::run(&self.0.door, operation, call).await?;
+        let mut response = ops::run(&self.0.server, operation, request).await?;
         // The owner may read the lock of an object, but a visitor may not.
         for name in LOCK.iter().chain([&SESSION]) {
-            answer.headers.remove(*name);
+            response.headers.remove(*name);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// The request for an object that `caller` would send.
-    fn call(
+    /// Builds the GetObject or HeadObject request that `caller` would send.
+    fn object_request(
         &self,
         visit: &Visit<'_>,
         key: &ObjectKey,
         headers: HeaderMap,
         caller: Caller,
-    ) -> Result<(&'static Operation, Call), Fault> {
+    ) -> Result<(&'static Operation, S3Request), S3Error> {
         let (target, query) = (Target::Object(visit.bucket.name.clone(), key.clone()), Query::default());
         let method = if visit.is_probe {
             &Method::HEAD
@@ -376,21 +387,21 @@ impl<S: ObjectStore> Websites<S> {
             &visit.parts.method
         };
         let operation = Operation::of(method, &target, &query, &headers)?;
-        let now = (self.0.door.config.clock)();
-        let call = Call {
-            scene: Scene::new(operation, visit.parts.extensions.get(), now),
+        let now = (self.0.server.config.clock)();
+        let request = S3Request {
+            context: RequestContext::new(operation, visit.parts.extensions.get(), now),
             target,
             query,
             headers,
             caller,
             credential: None,
-            body: Arrival {
-                intake: visit.intake.clone(),
+            body: UnreadBody {
+                raw_body: visit.raw_body.clone(),
                 payload: Payload::Unsigned,
-                idle: Duration::from_millis(self.0.door.config.body_idle_timeout_ms),
+                idle: Duration::from_millis(self.0.server.config.body_idle_timeout_ms),
             },
         };
-        Ok((operation, call))
+        Ok((operation, request))
     }
 
     fn request_id(&self) -> String {
@@ -399,78 +410,61 @@ impl<S: ObjectStore> Websites<S> {
     }
 }
 
-impl<S: ObjectStore> Site for Websites<S> {
-    fn config(&self) -> &FrontDoorConfig {
-        &self.0.door.config
+impl<S: ObjectStore> RequestHandler for Websites<S> {
+    fn config(&self) -> &S3ServerConfig {
+        &self.0.server.config
     }
 
-    async fn answer(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let (began, door) = (now(), &self.0.door);
-        let intake = Intake::new(incoming, &parts.headers);
-        intake.notes.operation(OPERATION);
-        let occasion = Occasion {
+        let (started, server) = (now(), &self.0.server);
+        let raw_body = RawBody::new(incoming, &parts.headers);
+        raw_body.details.operation(OPERATION);
+        let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
             request_id: self.request_id(),
-            notes: intake.notes.clone(),
+            details: raw_body.details.clone(),
         };
-        let log = door.config.log_request.clone();
-        let now = (door.config.clock)();
+        let log = server.config.log_request.clone();
+        let now = (server.config.clock)();
         let path = uri::full_path(parts.uri.path(), host(&parts), self.0.domain.as_deref());
-        let entry = log.map(|log| Entry::begin(&parts, &path, now, intake.clone(), log));
-        let mut allowed = HeaderMap::new();
+        let entry = log.map(|log| LogEntry::begin(&parts, &path, now, raw_body.clone(), log));
+        let mut cors_headers = HeaderMap::new();
         let names = self.names(Origin::new(false, host(&parts)).host);
-        let answer = match offline::scope(names, self.find(&parts, &intake, &mut allowed)).await {
-            Ok(answer) => answer,
-            Err(Failure { fault, document }) => {
-                let page = page::of(&fault, document.as_ref(), &occasion.request_id);
-                occasion.report(&Err(fault));
+        let response = match offline::scope(names, self.build_response(&parts, &raw_body, &mut cors_headers)).await {
+            Ok(response) => response,
+            Err(Failure { error, document }) => {
+                let page = page::of(&error, document.as_ref(), &response_context.request_id);
+                response_context.report(&Err(error));
                 page
             }
         };
-        let answer = if parts.method == Method::HEAD {
-            without_body(answer)
+        let response = if parts.method == Method::HEAD {
+            without_body(response)
         } else {
-            answer
+            response
         };
-        let prospect = intake.settle(parts.version).await;
-        let mut response = respond(Ok(answer), occasion);
-        response.headers_mut().extend(allowed);
-        (self.config().served)(Served::of(&intake, &response, began));
-        if prospect == Prospect::Close {
-            activity.leave_unread();
+        let keep_alive = raw_body.discard_remainder(parts.version).await;
+        let mut response = respond(Ok(response), response_context);
+        response.headers_mut().extend(cors_headers);
+        (self.config().served)(RequestMetrics::of(&raw_body, &response, started));
+        if keep_alive == KeepAlive::Close {
+            activity.mark_body_unread();
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
         match entry {
-            Some(entry) => entry.follow(response),
+            Some(entry) => entry.attach_to(response),
             None => response,
         }
     }
 }
 
-fn redirect_location(answer: &Answer) -> Option<String> {
-    let location = answer.headers.get(LOCATION)?;
+fn redirect_location(response: &S3Response) -> Option<String> {
+    let location = response.headers.get(LOCATION)?;
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
-}
-
-fn without_body(answer: Answer) -> Answer {
-    if let Content::Short(text) = &answer.content {
-        let content = Content::Absent(text.len() as u64);
-        return Answer { content, ..answer };
-    }
-    answer
-}
-
-impl<T: Into<Fault>> From<T> for Failure {
-    fn from(fault: T) -> Failure {
-        Failure {
-            fault: fault.into(),
-            document: None,
-        }
-    }
 }
 
 impl<S> Clone for Websites<S> {

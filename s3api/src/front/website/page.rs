@@ -1,14 +1,29 @@
-//! The pages that tell people of errors, as AWS writes them.
+//! HTML error pages, in the format of AWS.
 
 use hyper::header::{CONTENT_TYPE, HeaderName};
 
-use crate::http::answer::{Answer, Content};
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
+use crate::http::response::{Content, S3Response};
 use crate::http::xml::escape;
 
-/// The page of an error; `document` is what went wrong with the website's own page for errors, if it has one.
-pub(super) fn of(fault: &Fault, document: Option<&Fault>, request_id: &str) -> Answer {
-    let status = fault.code.status();
+/// The error of a request and, if the website's error document could not be read either, that second error.
+pub(super) struct Failure {
+    pub(super) error: S3Error,
+    pub(super) document: Option<S3Error>,
+}
+
+impl<T: Into<S3Error>> From<T> for Failure {
+    fn from(error: T) -> Failure {
+        Failure {
+            error: error.into(),
+            document: None,
+        }
+    }
+}
+
+/// Builds an error page. `document` is the error from reading the website's custom error document, if that failed too.
+pub(super) fn of(error: &S3Error, document: Option<&S3Error>, request_id: &str) -> S3Response {
+    let status = error.code.status();
     let title = format!("{} {}", status.as_u16(), status.canonical_reason().unwrap_or("Error"));
     let second = document.map(|document| {
         let items = items(document, None);
@@ -16,26 +31,35 @@ pub(super) fn of(fault: &Fault, document: Option<&Fault>, request_id: &str) -> A
     });
     let page = format!(
         "<!DOCTYPE html>\n<html>\n<head><title>{title}</title></head>\n<body>\n<h1>{title}</h1>\n{}{}<hr>\n</body>\n</html>\n",
-        items(fault, Some(request_id)),
+        items(error, Some(request_id)),
         second.unwrap_or_default()
     );
-    let mut answer = Answer::empty(status)
+    let mut response = S3Response::empty(status)
         .header(CONTENT_TYPE, "text/html; charset=utf-8")
-        .header(HeaderName::from_static("x-amz-error-code"), fault.code.name())
-        .header(HeaderName::from_static("x-amz-error-message"), &fault.message);
-    for (name, value) in &fault.headers {
-        answer = answer.header(HeaderName::from_static(name), value);
+        .header(HeaderName::from_static("x-amz-error-code"), error.code.name())
+        .header(HeaderName::from_static("x-amz-error-message"), &error.message);
+    for (name, value) in &error.headers {
+        response = response.header(HeaderName::from_static(name), value);
     }
     let content = Content::Short(page.into());
-    Answer { content, ..answer }
+    S3Response { content, ..response }
 }
 
-/// What is known of an error. Some of it is the client's text.
-fn items(fault: &Fault, request_id: Option<&str>) -> String {
-    let first = [("Code", fault.code.name()), ("Message", fault.message.as_ref())];
-    let fields = fault.fields.iter().map(|(name, value)| (*name, value.as_str()));
+/// The details of an error as an HTML list. They are escaped, because some come from the client.
+fn items(error: &S3Error, request_id: Option<&str>) -> String {
+    let first = [("Code", error.code.name()), ("Message", error.message.as_ref())];
+    let fields = error.fields.iter().map(|(name, value)| (*name, value.as_str()));
     let last = request_id.map(|id| ("RequestId", id));
     let item = |(name, value): (&str, &str)| format!("<li>{name}: {}</li>\n", escape(value));
     let items: String = first.into_iter().chain(fields).chain(last).map(item).collect();
     format!("<ul>\n{items}</ul>\n")
+}
+
+/// Drops the body of an error page for a HEAD request, and keeps its length.
+pub(super) fn without_body(response: S3Response) -> S3Response {
+    if let Content::Short(text) = &response.content {
+        let content = Content::Absent(text.len() as u64);
+        return S3Response { content, ..response };
+    }
+    response
 }

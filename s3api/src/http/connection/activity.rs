@@ -1,9 +1,9 @@
-//! What happens on a connection, and how long it may stay as it is.
+//! Activity tracking and timeouts of client connections.
 //!
-//! The HTTP library limits how long the head of an HTTP/1 request may take, but not how long a client may leave open which
-//! version it speaks, and nothing of HTTP/2. So the front door watches its connections itself, in one way for all
-//! versions: the socket tells of bytes, the front door of requests, and [`State::deadline`] says when it has been
-//! enough.
+//! hyper limits the time to receive HTTP/1 request headers, but not the time until the HTTP version is detected, and
+//! has no such limits for HTTP/2. The server therefore enforces its own timeouts, in the same way for all versions: the
+//! socket reports transferred bytes, the server reports requests, and [`State::deadline`] computes when to close the
+//! connection.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,99 +19,101 @@ use tokio::time::{Instant, sleep_until};
 use super::now;
 use super::yielding::note_small_request;
 
-/// How long nothing may move, in either direction, while a request is answered. A client may well pause in the middle of a
-/// download, to work on what it has, and its place is taken where others need it; one that has gone without a word must not
-/// keep it forever.
+/// How long a connection may transfer nothing in either direction while a request is in progress. The limit is generous
+/// because a client may pause a download to process the data, and a stalled connection is evicted anyway when its slot
+/// is needed. It exists so that a client that vanished does not hold its slot forever.
 const STALLED_MAX_MS: u64 = 24 * 3600 * 1000;
-/// How long such a connection is left alone when others need its place.
+/// How long a connection with a request in progress must be stalled before it can be evicted.
 const STALLED_MIN_MS: u64 = 60_000;
-/// How long one without a request is left alone then: its request may be on its way.
+/// How long an idle connection must be silent before it can be evicted, because a request may be in transit.
 const IDLE_MIN_MS: u64 = 1_000;
-/// A longer body is a download. A shorter one is sent before moving to another thread would pay.
+/// A response body above this size counts as a download. For a smaller one, moving to another thread costs more than it
+/// saves.
 const DOWNLOAD_BYTES: u64 = 1 << 20;
 
-/// What happens on one connection. Clones are about the same one.
+/// The activity of one connection. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Activity(Arc<Shared>);
 
 struct Shared {
     limits: Limits,
     state: Mutex<State>,
-    dismissal: Notify,
+    eviction: Notify,
 }
 
-/// How long a client may take.
+/// The timeouts of a connection.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// For the head of a request.
-    head: Duration,
-    /// Between two requests.
+    /// The time allowed for receiving the request headers.
+    headers: Duration,
+    /// The time allowed between two requests.
     idle: Duration,
 }
 
 #[derive(Debug)]
 struct State {
-    /// How many requests are being answered.
+    /// The number of requests in progress.
     requests: usize,
-    /// What the client speaks, once it has sent a request.
+    /// The HTTP version, once the client has sent a request.
     version: Option<Version>,
-    /// When the last request was answered; before that, when the connection was made.
+    /// When the last response ended or, before the first request, when the connection was accepted.
     idle_since: Instant,
-    /// When the first byte behind that arrived. HTTP/2 has more than requests to send, so that it says nothing there.
-    head_since: Option<Instant>,
-    /// When the last byte moved, in either direction.
-    moved: Instant,
-    /// Whether the client takes no more bytes at the moment.
+    /// When the first byte of the next request arrived. Unused in HTTP/2, where frames also arrive between requests.
+    headers_since: Option<Instant>,
+    /// When the last byte was transferred in either direction.
+    last_transfer: Instant,
+    /// Whether a write is waiting for the client to read.
     blocked: bool,
-    /// Whether the client may still be sending a body that nobody reads.
+    /// Whether the client may still be sending a body that no operation reads.
     unread: bool,
-    /// Whether it was told to make room.
-    dismissed: bool,
-    /// Whether the next answer is the last one.
-    leaving: bool,
-    /// Whether its only request is a download. Those of HTTP/2 share their connection with others.
+    /// Whether the connection was evicted to free its slot.
+    evicted: bool,
+    /// Whether the connection closes after the next response.
+    closing: bool,
+    /// Whether the connection's only request is a download. Never set in HTTP/2, where other requests share the
+    /// connection.
     downloading: bool,
 }
 
-/// The body of an answer; while it lives, its request is open.
+/// A response body that keeps its request in progress until it is dropped.
 pub(crate) struct OpenBody<B> {
     body: B,
     _request: OpenRequest,
 }
 
-/// A request that is being answered.
+/// A guard that counts a request as in progress.
 pub(crate) struct OpenRequest(Activity);
 
-/// How readily a connection can be spared: those without a request first, and of these the one that is silent longest.
-pub(crate) type Spare = (bool, Duration);
+/// Orders connections for eviction, highest first: idle ones before busy ones, then by how long they have been silent.
+pub(crate) type EvictionPriority = (bool, Duration);
 
 impl Activity {
-    /// A connection that was made just now.
-    pub(crate) fn new(head_timeout_ms: u64, idle_timeout_ms: u64) -> Activity {
+    /// Starts tracking a newly accepted connection.
+    pub(crate) fn new(header_timeout_ms: u64, idle_timeout_ms: u64) -> Activity {
         let limits = Limits {
-            head: Duration::from_millis(head_timeout_ms),
+            headers: Duration::from_millis(header_timeout_ms),
             idle: Duration::from_millis(idle_timeout_ms),
         };
         Activity(Arc::new(Shared {
             limits,
             state: Mutex::new(State::new(now())),
-            dismissal: Notify::new(),
+            eviction: Notify::new(),
         }))
     }
 
-    /// Bytes came in.
+    /// Records that bytes were received.
     pub(crate) fn received(&self) {
         self.state().received(now());
     }
 
-    /// Bytes went out.
+    /// Records that bytes were sent.
     pub(crate) fn sent(&self) {
         let mut state = self.state();
-        state.moved = now();
+        state.last_transfer = now();
         state.blocked = false;
     }
 
-    /// Bytes could not go out.
+    /// Records that a write could not proceed.
     pub(crate) fn blocked(&self) {
         self.state().blocked = true;
     }
@@ -121,14 +123,14 @@ impl Activity {
         self.state().blocked
     }
 
-    /// A request begins.
+    /// Records the start of a request.
     pub(crate) fn open(&self, version: Version) -> OpenRequest {
         self.state().open(version);
         OpenRequest(self.clone())
     }
 
-    /// The last answer was given before the client had sent all of its request.
-    pub(crate) fn leave_unread(&self) {
+    /// Records that a response was sent before its request was completely received.
+    pub(crate) fn mark_body_unread(&self) {
         self.state().unread = true;
     }
 
@@ -137,51 +139,51 @@ impl Activity {
         self.state().may_be_sending()
     }
 
-    /// Returns when the client has taken too long.
-    pub(crate) async fn overdue(&self) {
-        let Limits { head, idle } = self.0.limits;
+    /// Completes when the connection has timed out.
+    pub(crate) async fn timed_out(&self) {
+        let Limits { headers, idle } = self.0.limits;
         loop {
             let (now, deadline) = (now(), self.state().deadline(self.0.limits));
             if deadline <= now {
                 return;
             }
-            // Nothing that happens meanwhile sets a deadline nearer than the shortest limit.
-            sleep_until(deadline.min(now + head.min(idle))).await;
+            // Activity during the sleep cannot set a deadline that is nearer than the shortest timeout.
+            sleep_until(deadline.min(now + headers.min(idle))).await;
         }
     }
 
-    /// How readily it can be spared, if at all.
-    pub(crate) fn spare(&self) -> Option<Spare> {
-        self.state().spare(now())
+    /// The connection's priority for eviction, or `None` if it must not be evicted.
+    pub(crate) fn eviction_priority(&self) -> Option<EvictionPriority> {
+        self.state().eviction_priority(now())
     }
 
-    /// Tells it to make room for another.
-    pub(crate) fn dismiss(&self) {
-        self.state().dismissed = true;
-        self.0.dismissal.notify_one();
+    /// Evicts the connection to free its slot for another one.
+    pub(crate) fn evict(&self) {
+        self.state().evicted = true;
+        self.0.eviction.notify_one();
     }
 
-    /// Returns when it is told to make room.
-    pub(crate) async fn dismissed(&self) {
-        self.0.dismissal.notified().await;
+    /// Completes when the connection is evicted.
+    pub(crate) async fn evicted(&self) {
+        self.0.eviction.notified().await;
     }
 
-    /// From now on each answer is the last of its connection, where the client can be told so.
-    pub(crate) fn leave(&self) {
-        self.state().leaving = true;
+    /// Starts a graceful shutdown: from now on, each HTTP/1 response announces that the connection will close.
+    pub(crate) fn close_gracefully(&self) {
+        self.state().closing = true;
     }
 
-    /// Whether an answer in this version has to say that it is the last one. HTTP/2 has a frame for that.
-    pub(crate) fn has_to_say_that_it_leaves(&self, version: Version) -> bool {
-        version < Version::HTTP_2 && self.state().leaving
+    /// Whether a response in this version must have `Connection: close`. HTTP/2 uses a GOAWAY frame instead.
+    pub(crate) fn must_announce_close(&self, version: Version) -> bool {
+        version < Version::HTTP_2 && self.state().closing
     }
 
-    /// Whether the client speaks HTTP/2, as far as is known.
+    /// Whether the client is known to use HTTP/2.
     pub(crate) fn has_streams(&self) -> bool {
         self.state().has_streams()
     }
 
-    /// Whether it has nothing to do but to send a large body.
+    /// Whether the connection is only sending a large response body.
     pub(crate) fn is_downloading(&self) -> bool {
         self.state().downloading
     }
@@ -197,27 +199,27 @@ impl State {
             requests: 0,
             version: None,
             idle_since: now,
-            head_since: None,
-            moved: now,
+            headers_since: None,
+            last_transfer: now,
             blocked: false,
             unread: false,
-            dismissed: false,
-            leaving: false,
+            evicted: false,
+            closing: false,
             downloading: false,
         }
     }
 
     fn received(&mut self, now: Instant) {
-        self.moved = now;
+        self.last_transfer = now;
         if self.requests == 0 && !self.has_streams() {
-            self.head_since.get_or_insert(now);
+            self.headers_since.get_or_insert(now);
         }
     }
 
     fn open(&mut self, version: Version) {
         self.requests += 1;
         self.version = Some(version);
-        self.head_since = None;
+        self.headers_since = None;
     }
 
     fn close(&mut self, now: Instant) {
@@ -234,33 +236,33 @@ impl State {
         self.requests > 0 || self.blocked
     }
 
-    /// When it has been enough, if nothing happens until then.
+    /// When the connection times out unless there is further activity.
     fn deadline(&self, limits: Limits) -> Instant {
         if self.is_busy() {
-            self.moved + Duration::from_millis(STALLED_MAX_MS)
+            self.last_transfer + Duration::from_millis(STALLED_MAX_MS)
         } else if self.version.is_none() {
-            self.idle_since + limits.head
+            self.idle_since + limits.headers
         } else {
-            self.head_since
-                .map_or(self.idle_since + limits.idle, |since| since + limits.head)
+            self.headers_since
+                .map_or(self.idle_since + limits.idle, |since| since + limits.headers)
         }
     }
 
-    fn spare(&self, now: Instant) -> Option<Spare> {
-        let least = if self.is_busy() { STALLED_MIN_MS } else { IDLE_MIN_MS };
-        let silent = now - self.moved;
-        let spared = !self.dismissed && silent >= Duration::from_millis(least);
-        spared.then_some((!self.is_busy(), silent))
+    fn eviction_priority(&self, now: Instant) -> Option<EvictionPriority> {
+        let min_silence_ms = if self.is_busy() { STALLED_MIN_MS } else { IDLE_MIN_MS };
+        let silent = now - self.last_transfer;
+        let is_evictable = !self.evicted && silent >= Duration::from_millis(min_silence_ms);
+        is_evictable.then_some((!self.is_busy(), silent))
     }
 
     fn may_be_sending(&self) -> bool {
-        self.unread || self.head_since.is_some() || self.has_streams()
+        self.unread || self.headers_since.is_some() || self.has_streams()
     }
 }
 
 impl OpenRequest {
-    /// Keeps the request open until the answer is handed over.
-    pub(crate) fn until_the_end_of<B>(self, response: Response<B>) -> Response<OpenBody<B>> {
+    /// Keeps the request in progress until the response body has been handed to the connection.
+    pub(crate) fn attach_to<B>(self, response: Response<B>) -> Response<OpenBody<B>> {
         let length = response.headers().get(CONTENT_LENGTH);
         if length.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(DOWNLOAD_BYTES) {
             let mut state = self.0.state();
@@ -300,26 +302,30 @@ mod tests {
     use super::*;
 
     const LIMITS: Limits = Limits {
-        head: Duration::from_secs(30),
+        headers: Duration::from_secs(30),
         idle: Duration::from_secs(180),
     };
 
-    /// A connection of the time 0, and a way to name later times by their seconds.
+    /// Returns a new connection, and a function that converts seconds since its start to an instant.
     fn connection() -> (State, impl Fn(u64) -> Instant) {
         let start = now();
         (State::new(start), move |seconds| start + Duration::from_secs(seconds))
     }
 
     #[test]
-    fn a_first_request_has_the_time_of_a_head() {
+    fn first_request_must_arrive_within_the_header_timeout() {
         let (mut state, at) = connection();
         assert_eq!(state.deadline(LIMITS), at(30));
         state.received(at(29));
-        assert_eq!(state.deadline(LIMITS), at(30), "no byte wins time");
+        assert_eq!(
+            state.deadline(LIMITS),
+            at(30),
+            "received bytes do not extend the deadline"
+        );
     }
 
     #[test]
-    fn a_later_one_may_wait_long_but_not_arrive_slowly() {
+    fn header_timeout_of_a_later_request_starts_at_its_first_byte() {
         let (mut state, at) = connection();
         state.received(at(1));
         state.open(Version::HTTP_11);
@@ -332,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_http_2_are_no_requests() {
+    fn http2_frames_do_not_start_the_header_timeout() {
         let (mut state, at) = connection();
         state.open(Version::HTTP_2);
         state.close(at(10));
@@ -341,28 +347,30 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_may_take_long_while_bytes_move() {
+    fn response_does_not_time_out_while_bytes_are_transferred() {
         let (mut state, at) = connection();
         state.open(Version::HTTP_11);
-        state.moved = at(1000);
+        state.last_transfer = at(1000);
         assert_eq!(state.deadline(LIMITS), at(1000 + 24 * 3600));
         state.close(at(1000));
-        // The answer has left the front door, but not the machine.
+        // The response is complete, but the client has not read all of it.
         state.blocked = true;
         assert_eq!(state.deadline(LIMITS), at(1000 + 24 * 3600));
     }
 
     #[test]
-    fn the_one_that_is_silent_longest_goes_first_and_those_with_requests_last() {
+    fn eviction_prefers_idle_connections_then_the_longest_silence() {
         let (fresh, at) = connection();
-        let (mut idle, mut busy, mut gone) = (State::new(at(0)), State::new(at(0)), State::new(at(0)));
-        assert_eq!(fresh.spare(at(0)), None);
+        let (mut idle, mut busy, mut evicted) = (State::new(at(0)), State::new(at(0)), State::new(at(0)));
+        assert_eq!(fresh.eviction_priority(at(0)), None);
         idle.received(at(50));
         busy.open(Version::HTTP_11);
-        assert!(fresh.spare(at(59)) > idle.spare(at(59)));
-        assert_eq!(busy.spare(at(59)), None);
-        assert!(busy.spare(at(60)).is_some() && busy.spare(at(60)) < idle.spare(at(60)));
-        gone.dismissed = true;
-        assert_eq!(gone.spare(at(60)), None);
+        assert!(fresh.eviction_priority(at(59)) > idle.eviction_priority(at(59)));
+        assert_eq!(busy.eviction_priority(at(59)), None);
+        assert!(
+            busy.eviction_priority(at(60)).is_some() && busy.eviction_priority(at(60)) < idle.eviction_priority(at(60))
+        );
+        evicted.evicted = true;
+        assert_eq!(evicted.eviction_priority(at(60)), None);
     }
 }

@@ -11,30 +11,31 @@ use super::activity::Activity;
 
 type Connection = BoxFuture<'static, ()>;
 
-/// Runs a connection to its end: on `downloads` while it sends a large body, and else where it is called.
+/// Runs a connection until it ends: on the `downloads` runtime while it sends a large body, and otherwise in the
+/// calling task.
 pub(crate) async fn run(mut connection: Connection, activity: Activity, downloads: Option<Handle>) {
     let Some(downloads) = downloads else {
         return connection.await;
     };
     while let Some(sending) = run_until(connection, || activity.is_downloading()).await {
-        // A set ends its task when it is dropped.
-        let (mut away, activity) = (JoinSet::new(), activity.clone());
-        away.spawn_on(run_until(sending, move || !activity.is_downloading()), &downloads);
-        let Some(Ok(Some(back))) = away.join_next().await else {
+        // Dropping a `JoinSet` aborts its task.
+        let (mut moved, activity) = (JoinSet::new(), activity.clone());
+        moved.spawn_on(run_until(sending, move || !activity.is_downloading()), &downloads);
+        let Some(Ok(Some(back))) = moved.join_next().await else {
             return;
         };
         connection = back;
     }
 }
 
-/// Gives the connection back when it has to wait and `moves` says so; nothing if it ended.
-async fn run_until(mut connection: Connection, moves: impl Fn() -> bool + Sync) -> Option<Connection> {
-    let goes_on = poll_fn(|cx| match connection.as_mut().poll(cx) {
+/// Polls the connection, and returns it once it is pending and `should_move` returns true. Returns `None` if it ended.
+async fn run_until(mut connection: Connection, should_move: impl Fn() -> bool + Sync) -> Option<Connection> {
+    let is_running = poll_fn(|cx| match connection.as_mut().poll(cx) {
         Poll::Ready(()) => Poll::Ready(false),
-        Poll::Pending if moves() => Poll::Ready(true),
+        Poll::Pending if should_move() => Poll::Ready(true),
         Poll::Pending => Poll::Pending,
     });
-    goes_on.await.then_some(connection)
+    is_running.await.then_some(connection)
 }
 
 #[cfg(test)]
@@ -49,35 +50,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_away_for_large_bodies_alone_and_ends_with_its_caller() {
+    fn connection_changes_runtime_only_for_downloads_and_ends_with_its_caller() {
         let downloads = Builder::new_multi_thread().build().unwrap();
         let (activity, home) = (Activity::new(1, 1), thread::current().id());
-        let ((tell, told), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        let ((sender, receiver), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
         let watched = activity.clone();
         let connection = Box::pin(async move {
-            let answer = |version, length: u64| {
+            let response = |version, length: u64| {
                 let response = Response::builder().header("content-length", length).body(());
-                watched.open(version).until_the_end_of(response.unwrap())
+                watched.open(version).attach_to(response.unwrap())
             };
-            let (_alive, mut away) = (alive, Vec::new());
+            let (_alive, mut moved) = (alive, Vec::new());
             for (version, length) in [
                 (Version::HTTP_11, 1 << 30),
                 (Version::HTTP_11, 1),
                 (Version::HTTP_2, 1 << 30),
             ] {
-                let _open = answer(version, length);
+                let _open = response(version, length);
                 yield_now().await;
-                away.push(thread::current().id() != home);
+                moved.push(thread::current().id() != home);
             }
-            let _open = answer(Version::HTTP_11, 1 << 30);
+            let _open = response(Version::HTTP_11, 1 << 30);
             yield_now().await;
-            tell.send(away).unwrap();
+            sender.send(moved).unwrap();
             std::future::pending().await
         });
         Builder::new_current_thread().build().unwrap().block_on(async {
             tokio::select! {
-                () = run(connection, activity, Some(downloads.handle().clone())) => panic!("it has no end"),
-                away = told => assert_eq!(away.unwrap(), [true, false, false]),
+                () = run(connection, activity, Some(downloads.handle().clone())) => panic!("the connection must not end"),
+                moved = receiver => assert_eq!(moved.unwrap(), [true, false, false]),
             }
             ended.await.unwrap_err();
         });

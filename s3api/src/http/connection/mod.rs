@@ -1,4 +1,4 @@
-//! What is below a request: ports, networks, TLS, proxies, and the socket of a client.
+//! The layers below HTTP requests: listening ports, IP networks, TLS, proxies, client sockets and their timeouts.
 
 pub(crate) mod activity;
 pub(crate) mod descriptors;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the front door serves real sockets and is no part of a simulation"
+    reason = "the S3 server uses real sockets and does not run in simulations"
 )]
 pub(crate) fn now() -> Instant {
     Instant::now()

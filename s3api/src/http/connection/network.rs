@@ -1,4 +1,4 @@
-//! Networks, as people write them: `192.0.2.0/24`, `2001:db8::/32`, or one address.
+//! IP networks in CIDR notation: `192.0.2.0/24`, `2001:db8::/32`, or a single address.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,23 +7,27 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// Addresses that begin with the same bits.
+/// A range of IP addresses with a common prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Network(IpNet);
 
-/// Not a network.
+/// The error for text that is neither an IP address nor a CIDR range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected an IP address or a CIDR range such as 10.0.0.0/8")]
-pub struct NotANetwork;
+pub struct InvalidNetwork;
+
+#[doc(hidden)]
+pub use InvalidNetwork as NotANetwork;
 
 impl Network {
-    /// Whether the address is in it.
+    /// Whether the network contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
 
-    /// Whether it is small enough not to be everybody. AWS takes larger networks for that.
+    /// Whether the network is small enough that a policy restricted to it is not public. AWS treats larger networks as
+    /// public.
     pub(crate) fn is_narrow(&self) -> bool {
         match self.0 {
             IpNet::V4(network) => network.prefix_len() >= 8,
@@ -33,26 +37,26 @@ impl Network {
 }
 
 impl FromStr for Network {
-    type Err = NotANetwork;
+    type Err = InvalidNetwork;
 
-    fn from_str(text: &str) -> Result<Network, NotANetwork> {
+    fn from_str(text: &str) -> Result<Network, InvalidNetwork> {
         // The standard library reads the address: unlike `IpNet`, it rejects the leading zeros that other tools read as octal.
         let (address, bits) = text
             .split_once('/')
             .map_or((text, None), |(address, bits)| (address, Some(bits)));
-        let address: IpAddr = address.parse().map_err(|_| NotANetwork)?;
+        let address: IpAddr = address.parse().map_err(|_| InvalidNetwork)?;
         let network = match bits {
             None => Some(IpNet::from(address)),
             Some(bits) => bits.parse().ok().and_then(|bits| IpNet::new(address, bits).ok()),
         };
-        network.map(Network).ok_or(NotANetwork)
+        network.map(Network).ok_or(InvalidNetwork)
     }
 }
 
 impl TryFrom<String> for Network {
-    type Error = NotANetwork;
+    type Error = InvalidNetwork;
 
-    fn try_from(text: String) -> Result<Network, NotANetwork> {
+    fn try_from(text: String) -> Result<Network, InvalidNetwork> {
         text.parse()
     }
 }
@@ -74,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_parsed_whole_and_keep_their_text() {
+    fn networks_round_trip_and_malformed_ones_are_rejected() {
         for (text, inside, outside) in [
             ("192.0.2.7/24", "::ffff:192.0.2.255", "192.0.3.0"),
             ("0.0.0.0/0", "203.0.113.1", "::1"),
@@ -94,7 +98,7 @@ mod tests {
             "10.0.0.0/8/8",
             "::/129",
         ] {
-            assert_eq!(wrong.parse::<Network>(), Err(NotANetwork), "{wrong}");
+            assert_eq!(wrong.parse::<Network>(), Err(InvalidNetwork), "{wrong}");
         }
     }
 }

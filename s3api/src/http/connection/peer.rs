@@ -1,23 +1,23 @@
-//! Who is at the other end of a connection.
+//! The client at the other end of a connection.
 
 use std::net::IpAddr;
 
 use rustls::ProtocolVersion;
 use tokio::net::TcpStream;
 
-/// Where a request comes from. Every request has it among its extensions: `extensions.get::<Peer>()`.
+/// The origin of a request. Every request has it among its extensions: `extensions.get::<Peer>()`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// The address of the client; none if the connection is not one of a network.
+    /// The address of the client; `None` if it is unknown, as for an in-process connection.
     pub(crate) address: Option<IpAddr>,
-    /// Whether the client speaks TLS.
+    /// Whether the client uses TLS.
     pub(crate) secure: bool,
     /// The TLS version, such as `1.3`; unknown for a client behind a proxy.
     pub(crate) tls_version: Option<&'static str>,
 }
 
 impl Peer {
-    /// The client that made this connection.
+    /// The client that opened this connection.
     pub(crate) fn of(stream: &TcpStream) -> Peer {
         let address = stream.peer_addr().ok();
         Peer::at(address.map(|address| address.ip()))
@@ -34,7 +34,7 @@ impl Peer {
         }
     }
 
-    /// An IPv4 address has one form, whatever the listener speaks.
+    /// Converts an IPv4-mapped address to IPv4, so that a client has the same address on IPv4 and IPv6 listeners.
     fn at(address: Option<IpAddr>) -> Peer {
         Peer {
             address: address.map(|address| address.to_canonical()),
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_has_one_address_whatever_the_listener_speaks() {
+    fn ipv4_mapped_address_equals_its_ipv4_address() {
         let [plain, mapped] = ["192.0.2.1", "::ffff:192.0.2.1"].map(|text| Peer::at(text.parse().ok()));
         assert_eq!(plain, mapped);
     }

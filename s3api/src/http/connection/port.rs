@@ -1,10 +1,10 @@
-//! Ports: where clients dial, and in which way.
+//! Listening ports, with or without TLS.
 
 use tokio::net::TcpListener;
 
 use super::tls::Certificates;
 
-/// A listener, and what is spoken on it.
+/// A TCP listener and its TLS certificates, if any.
 #[derive(Debug)]
 pub struct Port {
     pub(crate) listener: TcpListener,
@@ -12,12 +12,12 @@ pub struct Port {
 }
 
 impl Port {
-    /// A port that speaks TLS if there are certificates, and plain HTTP otherwise.
+    /// Creates a port that serves TLS if `certificates` is given, and plain HTTP otherwise.
     pub fn new(listener: TcpListener, certificates: Option<Certificates>) -> Port {
         Port { listener, certificates }
     }
 
-    /// The URL at which it listens; its host may be `0.0.0.0` or `[::]`.
+    /// The URL of the listener. Its host may be `0.0.0.0` or `[::]`.
     pub fn url(&self) -> String {
         let address = self.listener.local_addr();
         let address = address.expect("a socket that listens has an address");
@@ -28,7 +28,7 @@ impl Port {
     }
 }
 
-/// Plain HTTP.
+/// Creates a port that serves plain HTTP.
 impl From<TcpListener> for Port {
     fn from(listener: TcpListener) -> Port {
         Port::new(listener, None)

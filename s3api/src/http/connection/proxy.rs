@@ -1,7 +1,7 @@
-//! Proxies in front of the server: which are believed, and what they say of the client.
+//! Determines the address and scheme of a client behind trusted reverse proxies.
 //!
-//! Anybody can write the headers in which proxies name their clients. So they count only on connections that come from a proxy
-//! that is named, and only as far as such proxies wrote them: each adds to the end from where its own client came.
+//! Any client can send forwarding headers. They are therefore used only on connections from a trusted proxy, and only
+//! the entries that trusted proxies wrote are used: each proxy appends the address of its own client.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,36 +15,37 @@ const FORWARDED: &str = "forwarded";
 const FORWARDED_FOR: &str = "x-forwarded-for";
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
-/// Proxies that are believed.
+/// The trusted reverse proxies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
-    /// Where their connections come from.
+    /// The networks from which trusted proxies connect.
     pub trusted: Vec<Network>,
-    /// Where they say who the client is. The other headers come from clients, as they let them through.
+    /// The header that these proxies set. Other forwarding headers are ignored, because proxies pass them through from
+    /// clients.
     pub header: ProxyHeader,
 }
 
-/// The headers in which proxies name their clients.
+/// The headers in which proxies report the client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProxyHeader {
     /// `X-Forwarded-For`, and `X-Forwarded-Proto` for the scheme.
     #[default]
     XForwardedFor,
-    /// `Forwarded`, of RFC 7239.
+    /// `Forwarded` (RFC 7239).
     Forwarded,
 }
 
-/// A client as a proxy names it.
+/// One entry of a forwarding header.
 #[derive(Debug, Clone, Copy, Default)]
 struct Hop {
-    /// None if the proxy does not tell it.
+    /// `None` if the proxy did not report a valid address.
     address: Option<IpAddr>,
     secure: Option<bool>,
 }
 
 impl Proxies {
-    /// The client of a request that came on a connection of `peer`.
+    /// The original client of a request that arrived on a connection from `peer`.
     pub(crate) fn client(&self, peer: Peer, headers: &HeaderMap) -> Peer {
         if !self.trust(peer.address) {
             return peer;
@@ -69,7 +70,7 @@ impl Proxies {
     }
 }
 
-/// The parts of a header that are separated by commas, however many lines it has.
+/// The comma-separated values of a header, across all its lines.
 fn parts<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
     let lines = headers
         .get_all(name)
@@ -80,7 +81,7 @@ fn parts<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
 
 fn forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
     let schemes = parts(headers, FORWARDED_PROTO);
-    // Proxies replace this one; where several have written it, all must have been asked in the same way.
+    // Proxies normally replace this header. If it has several values, the request is secure only if all are `https`.
     let secure = (!schemes.is_empty()).then(|| schemes.iter().all(|scheme| is_https(scheme)));
     let hop = |text: &&str| Hop {
         address: address(text),
@@ -88,7 +89,7 @@ fn forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
     };
     let hops: Vec<Hop> = parts(headers, FORWARDED_FOR).iter().map(hop).collect();
     match hops.is_empty() {
-        // It tells the scheme alone.
+        // The proxy reported at most the scheme.
         true => vec![Hop {
             address: proxy.address,
             secure,
@@ -117,7 +118,7 @@ fn is_https(scheme: &str) -> bool {
     scheme.eq_ignore_ascii_case("https")
 }
 
-/// An address, with a port or without.
+/// Parses an IP address with an optional port.
 fn address(text: &str) -> Option<IpAddr> {
     let bare = text
         .strip_prefix('[')
@@ -154,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn the_last_that_no_trusted_proxy_is_counts() {
+    fn client_is_the_last_hop_that_is_not_a_trusted_proxy() {
         let of = |lines: &[(&'static str, &'static str)]| client(ProxyHeader::XForwardedFor, lines);
         let plain = |address: &str| (address.to_owned(), false);
         assert_eq!(of(&[]), plain("10.0.0.1"));
         assert_eq!(of(&[("x-forwarded-for", "192.0.2.1")]), plain("192.0.2.1"));
-        // The client wrote the first.
+        // The client forged the first entry.
         assert_eq!(
             of(&[("x-forwarded-for", "10.0.0.9, 192.0.2.1, 10.0.0.2")]),
             plain("192.0.2.1")
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_counts_if_it_is_chosen() {
+    fn forwarded_header_is_used_only_if_configured() {
         let lines = [
             ("forwarded", "for=192.0.2.9;proto=http"),
             (
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_not_believed() {
+    fn forwarding_headers_from_untrusted_peers_are_ignored() {
         let lines = [("x-forwarded-for", "10.0.0.5"), ("x-forwarded-proto", "https")];
         let stranger = client_from("192.0.2.66", ProxyHeader::XForwardedFor, &lines);
         assert_eq!(stranger, ("192.0.2.66".to_owned(), false));

@@ -1,9 +1,8 @@
-//! The socket of a connection: it tells the front door of every byte, and ends in an order that lets the last answer
-//! arrive.
+//! A socket wrapper that reports all transfers to [`Activity`], and closes in a way that lets the last response arrive.
 //!
-//! A socket that is closed while the client still writes answers with a reset, and the client's system throws away what it
-//! has received but not read: the answer. So the socket says that nothing more comes, reads on for a moment, and closes then
-//! (RFC 9112, section 9.6).
+//! Closing a socket while the client is still writing causes a TCP reset, and the client's kernel then discards the
+//! unread response. The wrapper therefore performs a lingering close: it shuts down its write side, reads and discards
+//! input for a limited time, and only then closes (RFC 9112, section 9.6).
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -15,26 +14,27 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::activity::Activity;
-use super::yielding::{TURN_BYTES, end_turn};
+use super::yielding::{YIELD_INTERVAL_BYTES, maybe_yield};
 
-/// How much is read behind an answer: more than clients send in one piece that write everything before they read (the SDK
-/// for Ruby begins parts at 100 MB), and what 100 Mbit/s carry in [`READ_ON_MAX_MS`].
-pub(crate) const READ_ON_MAX_BYTES: usize = 128 << 20;
-/// For how long.
-pub(crate) const READ_ON_MAX_MS: u64 = 10_000;
-/// How much is read at once of what nobody wants.
-const PIECE_BYTES: usize = 16 << 10;
+/// The maximum input that is discarded after a response. It exceeds the request sizes of clients that write everything
+/// before they read (the AWS SDK for Ruby switches to multipart uploads at 100 MB), and what 100 Mbit/s transfer in
+/// [`LINGER_MAX_MS`].
+pub(crate) const LINGER_MAX_BYTES: usize = 128 << 20;
+/// The maximum time for which input is discarded after a response.
+pub(crate) const LINGER_MAX_MS: u64 = 10_000;
+/// The size of the buffer for discarded input.
+const DISCARD_BUFFER_BYTES: usize = 16 << 10;
 
 pub(crate) struct Socket<C> {
     connection: C,
     activity: Activity,
-    farewell: Option<Farewell>,
-    /// Sent since the last turn ended.
-    turn_bytes: usize,
+    linger: Option<Linger>,
+    /// The bytes sent since the last opportunity to yield the CPU.
+    bytes_since_yield: usize,
 }
 
-/// Everything is said; the client may have more to say.
-struct Farewell {
+/// The state of a lingering close: the write side is shut down, but the client may still be sending.
+struct Linger {
     end: Pin<Box<Sleep>>,
     bytes: usize,
 }
@@ -44,8 +44,8 @@ impl<C> Socket<C> {
         Socket {
             connection,
             activity,
-            farewell: None,
-            turn_bytes: 0,
+            linger: None,
+            bytes_since_yield: 0,
         }
     }
 
@@ -53,18 +53,18 @@ impl<C> Socket<C> {
         self.connection
     }
 
-    fn told(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending => self.activity.blocked(),
             Poll::Ready(_) => self.activity.sent(),
         }
         if let Poll::Ready(Ok(bytes)) = written {
-            self.turn_bytes += bytes;
+            self.bytes_since_yield += bytes;
         }
-        if self.turn_bytes >= TURN_BYTES {
-            self.turn_bytes = 0;
+        if self.bytes_since_yield >= YIELD_INTERVAL_BYTES {
+            self.bytes_since_yield = 0;
             if self.activity.is_downloading() {
-                end_turn();
+                maybe_yield();
             }
         }
         written
@@ -85,7 +85,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for Socket<C> {
 impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<C> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.connection).poll_write(cx, bytes);
-        self.told(written)
+        self.record_write(written)
     }
 
     fn poll_write_vectored(
@@ -94,7 +94,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<C> {
         bytes: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.connection).poll_write_vectored(cx, bytes);
-        self.told(written)
+        self.record_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -107,30 +107,30 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<C> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket = &mut *self;
-        if socket.farewell.is_none() {
+        if socket.linger.is_none() {
             ready!(Pin::new(&mut socket.connection).poll_shutdown(cx))?;
             if !socket.activity.may_be_sending() {
                 return Poll::Ready(Ok(()));
             }
         }
-        let farewell = socket.farewell.get_or_insert_with(Farewell::new);
-        farewell.poll(&mut socket.connection, cx).map(Ok)
+        let linger = socket.linger.get_or_insert_with(Linger::new);
+        linger.poll(&mut socket.connection, cx).map(Ok)
     }
 }
 
-impl Farewell {
-    fn new() -> Farewell {
-        Farewell {
-            end: Box::pin(sleep(Duration::from_millis(READ_ON_MAX_MS))),
+impl Linger {
+    fn new() -> Linger {
+        Linger {
+            end: Box::pin(sleep(Duration::from_millis(LINGER_MAX_MS))),
             bytes: 0,
         }
     }
 
-    /// Reads on until the client has said everything, or enough.
+    /// Discards input until the client closes the connection or a limit is reached.
     fn poll(&mut self, connection: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<()> {
-        let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
-        while self.bytes < READ_ON_MAX_BYTES && self.end.as_mut().poll(cx).is_pending() {
-            let mut buffer = ReadBuf::uninit(&mut piece);
+        let mut scratch = [MaybeUninit::uninit(); DISCARD_BUFFER_BYTES];
+        while self.bytes < LINGER_MAX_BYTES && self.end.as_mut().poll(cx).is_pending() {
+            let mut buffer = ReadBuf::uninit(&mut scratch);
             let read = ready!(Pin::new(&mut *connection).poll_read(cx, &mut buffer));
             if read.is_err() || buffer.filled().is_empty() {
                 break;

@@ -1,7 +1,8 @@
-//! Downloads offer their processor to other threads while small requests arrive.
+//! Downloads yield the CPU to other threads while small requests are arriving.
 //!
-//! Linux lets a thread run until the next tick, 4 ms at 250 Hz, however nice it is; and a small request needs a processor once for
-//! each node on its way. Yielding slows a download, much so beside busy programs. So it ends when nobody needs it.
+//! Linux lets a thread run until the next tick (4 ms at 250 Hz) whatever its nice value, and a small request waits for
+//! a CPU once on each node that it passes. Yielding slows downloads, especially on a busy machine, so it stops when no
+//! small requests arrive.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,31 +11,31 @@ use tokio::time::Instant;
 
 use super::now;
 
-/// A download yields after so many bytes.
-pub(super) const TURN_BYTES: usize = 384 << 10;
-/// For so long after a small request.
+/// A download yields each time it has sent this many bytes.
+pub(super) const YIELD_INTERVAL_BYTES: usize = 384 << 10;
+/// How long downloads keep yielding after a small request.
 const YIELD_FOR: Duration = Duration::from_secs(1);
 
-/// One for the process, whose ports and links share the processors.
+/// The time of the last small request. It is global because all listeners and peer connections share the CPUs.
 static SMALL_REQUEST: LastRequest = LastRequest(Mutex::new(None));
 
 struct LastRequest(Mutex<Option<Instant>>);
 
-/// Makes all downloads of the process give way for a second. The front door calls it for its own small requests, a store for
-/// those of its peers.
+/// Makes all downloads of the process yield the CPU regularly for one second. The S3 server calls this for small client
+/// requests, and a store for small requests from its peers.
 pub fn note_small_request() {
-    SMALL_REQUEST.note(now());
+    SMALL_REQUEST.record(now());
 }
 
-/// A download has sent [`TURN_BYTES`].
-pub(super) fn end_turn() {
+/// Yields the CPU if there was a recent small request. A download calls this after every [`YIELD_INTERVAL_BYTES`].
+pub(super) fn maybe_yield() {
     if SMALL_REQUEST.is_recent(now()) {
         std::thread::yield_now();
     }
 }
 
 impl LastRequest {
-    fn note(&self, now: Instant) {
+    fn record(&self, now: Instant) {
         *self.time() = Some(now);
     }
 
@@ -56,7 +57,7 @@ mod tests {
         let (last, start) = (LastRequest(Mutex::new(None)), now());
         for time in [start, start + YIELD_FOR] {
             assert!(!last.is_recent(time));
-            last.note(time);
+            last.record(time);
             assert!(last.is_recent(time + YIELD_FOR / 2));
         }
     }

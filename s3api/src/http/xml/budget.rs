@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::body::ByteStream;
 use crate::error::StoreError;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 
 /// Documents up to this size may use the eighth of the budget that larger ones may not.
 pub(crate) const SMALL_MAX_BYTES: usize = 64 << 10;
@@ -63,9 +63,9 @@ fn charge_bytes(capacity: usize) -> usize {
     OVERHEAD_BYTES + 2 * capacity + PARSED_ELEMENTS_BYTES.min(6 * capacity)
 }
 
-fn exhausted() -> Fault {
+fn exhausted() -> S3Error {
     let text = "Please reduce your request rate. The memory for request documents is exhausted.";
-    Fault::with(Code::SlowDown, text)
+    S3Error::with(Code::SlowDown, text)
 }
 
 impl Budget {
@@ -134,7 +134,7 @@ impl State {
 
 impl Buffer {
     /// Appends the next chunk of the document. Fails if this transfer was evicted, now or earlier.
-    pub(crate) fn append(&self, chunk: &[u8], now: Instant) -> Result<(), Fault> {
+    pub(crate) fn append(&self, chunk: &[u8], now: Instant) -> Result<(), S3Error> {
         let mut state = self.budget.lock();
         let transfer = state.transfers.get_mut(&self.id).ok_or_else(exhausted)?;
         let (size, mut capacity) = (transfer.bytes.len() + chunk.len(), transfer.bytes.capacity());
@@ -152,7 +152,7 @@ impl Buffer {
 
     /// Returns a received document. It stays charged until the result is dropped, so operations keep it for as long as
     /// they use its parsed form.
-    pub(crate) fn into_bytes(self) -> Result<Bytes, Fault> {
+    pub(crate) fn into_bytes(self) -> Result<Bytes, S3Error> {
         let transfer = self.budget.lock().transfers.remove(&self.id).ok_or_else(exhausted)?;
         let budget = self.budget;
         Ok(Bytes::from_owner(Complete { budget, transfer }))
@@ -210,7 +210,7 @@ mod tests {
 
     fn filled(budget: &'static Budget, size: usize, now: Instant) -> Result<Buffer, Code> {
         let buffer = budget.buffer(size, now);
-        buffer.append(&vec![b'x'; size], now).map_err(|fault| fault.code)?;
+        buffer.append(&vec![b'x'; size], now).map_err(|error| error.code)?;
         Ok(buffer)
     }
 
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_is_sent_whole_unless_its_reader_stalls() {
+    async fn response_is_sent_completely_unless_its_reader_stalls() {
         let (budget, start) = (budget(), now());
         let chunks: Vec<Bytes> = filled(budget, MIB + 1, start)
             .unwrap()

@@ -14,13 +14,13 @@ pub(crate) use element::{Element, parse_rfc3339};
 pub(crate) use reader::read;
 pub(crate) use schema::Schema;
 pub(super) use writer::DECLARATION;
-pub(crate) use writer::{Writer, document, error, escape};
+pub(crate) use writer::{Writer, document, error_document, escape};
 
-use super::fault::{Code, Fault};
+use super::error::{Code, S3Error};
 
 /// The error for a document that violates a rule its schema cannot express. `path` names the element.
-pub(crate) fn malformed(path: &str, cause: impl std::fmt::Display) -> Fault {
-    Fault::with(Code::MalformedXML, format!("Invalid XML in {path}: {cause}."))
+pub(crate) fn malformed(path: &str, cause: impl std::fmt::Display) -> S3Error {
+    S3Error::with(Code::MalformedXML, format!("Invalid XML in {path}: {cause}."))
 }
 
 #[cfg(test)]

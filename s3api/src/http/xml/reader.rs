@@ -9,7 +9,7 @@ use quick_xml::events::{BytesStart, Event};
 use super::element::{Element, Value};
 use super::malformed;
 use super::schema::{Content, Schema, Type};
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 
 /// The most elements in a document. Completing an upload of 10,000 parts takes up to 60,001.
 pub(super) const ELEMENTS_MAX: usize = 100_000;
@@ -21,7 +21,7 @@ pub(super) const OPAQUE_DEPTH_MAX: usize = 16;
 const EXCERPT_MAX_CHARS: usize = 80;
 
 /// Parses a document whose root element must conform to `schema`.
-pub(crate) fn read(bytes: &[u8], schema: &'static Schema) -> Result<Element, Fault> {
+pub(crate) fn read(bytes: &[u8], schema: &'static Schema) -> Result<Element, S3Error> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let cause = match bytes {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the encoding is UTF-16, but must be UTF-8".to_owned(),
@@ -58,7 +58,7 @@ enum Token<'x> {
 }
 
 impl<'x> Parser<'x> {
-    fn document(&mut self, schema: &'static Schema) -> Result<Element, Fault> {
+    fn document(&mut self, schema: &'static Schema) -> Result<Element, S3Error> {
         let expected = schema.name;
         let Some(start) = self.next_child()? else {
             return Err(self.error(format!("the root element {expected} is missing")));
@@ -74,7 +74,12 @@ impl<'x> Parser<'x> {
     }
 
     /// Reads the rest of the element that `start` opened.
-    fn element(&mut self, start: &BytesStart<'_>, schema: &'static Schema, position: usize) -> Result<Element, Fault> {
+    fn element(
+        &mut self,
+        start: &BytesStart<'_>,
+        schema: &'static Schema,
+        position: usize,
+    ) -> Result<Element, S3Error> {
         self.path.push((schema, position));
         self.check_attributes(start)?;
         let value = match schema.content {
@@ -86,7 +91,7 @@ impl<'x> Parser<'x> {
         Ok(Element { schema, value })
     }
 
-    fn group(&mut self, declared: &'static [Schema]) -> Result<Value, Fault> {
+    fn group(&mut self, declared: &'static [Schema]) -> Result<Value, S3Error> {
         let mut counts = vec![0; declared.len()];
         let mut children = Vec::new();
         while let Some(start) = self.next_child()? {
@@ -111,7 +116,7 @@ impl<'x> Parser<'x> {
         }
     }
 
-    fn value(&mut self, kind: Type) -> Result<Value, Fault> {
+    fn value(&mut self, kind: Type) -> Result<Value, S3Error> {
         let mut text = Cow::Borrowed("");
         loop {
             match self.next()? {
@@ -127,7 +132,7 @@ impl<'x> Parser<'x> {
             .map_err(|expected| self.error(format!("expected {expected}, found '{}'", excerpt(text.trim()))))
     }
 
-    fn skip(&mut self) -> Result<Value, Fault> {
+    fn skip(&mut self) -> Result<Value, S3Error> {
         let mut depth = 0;
         loop {
             match self.next()? {
@@ -146,7 +151,7 @@ impl<'x> Parser<'x> {
     }
 
     /// Namespace declarations and qualified attributes such as `xsi:type` are ignored. S3 defines no others.
-    fn check_attributes(&self, start: &BytesStart<'_>) -> Result<(), Fault> {
+    fn check_attributes(&self, start: &BytesStart<'_>) -> Result<(), S3Error> {
         for (index, attribute) in start.attributes().enumerate() {
             if index == ATTRIBUTES_MAX {
                 return Err(self.error(format!("an element may have at most {ATTRIBUTES_MAX} attributes")));
@@ -163,7 +168,7 @@ impl<'x> Parser<'x> {
     }
 
     /// The next child of the open element, or `None` at its end. Only white space may separate children.
-    fn next_child(&mut self) -> Result<Option<BytesStart<'x>>, Fault> {
+    fn next_child(&mut self) -> Result<Option<BytesStart<'x>>, S3Error> {
         loop {
             match self.next()? {
                 Token::Start(start) => return Ok(Some(start)),
@@ -175,7 +180,7 @@ impl<'x> Parser<'x> {
     }
 
     /// Returns `Eof` only outside the root element.
-    fn next(&mut self) -> Result<Token<'x>, Fault> {
+    fn next(&mut self) -> Result<Token<'x>, S3Error> {
         loop {
             let event = self.events.read_event().map_err(|error| self.syntax(error))?;
             return match event {
@@ -204,7 +209,7 @@ impl<'x> Parser<'x> {
     }
 
     /// The error for content that the open element does not allow. It lists the elements that are allowed.
-    fn unexpected(&self, found: &str, kind: &str) -> Fault {
+    fn unexpected(&self, found: &str, kind: &str) -> S3Error {
         let Some((parent, _)) = self.path.last() else {
             return self.error(format!("unexpected {kind} {found} outside the root element"));
         };
@@ -215,12 +220,12 @@ impl<'x> Parser<'x> {
         ))
     }
 
-    fn syntax(&self, error: impl Display) -> Fault {
+    fn syntax(&self, error: impl Display) -> S3Error {
         let cause: String = error.to_string().chars().take(3 * EXCERPT_MAX_CHARS).collect();
         self.error(cause)
     }
 
-    fn error(&self, cause: impl Display) -> Fault {
+    fn error(&self, cause: impl Display) -> S3Error {
         let step = |(schema, position): &(&Schema, usize)| match schema.occurrences_max {
             1 => schema.name.to_owned(),
             _ => format!("{}[{position}]", schema.name),

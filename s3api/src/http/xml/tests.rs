@@ -19,7 +19,7 @@ const ROOT: Schema = group(
     ],
 );
 
-fn parse(content: &str) -> Result<Element, Fault> {
+fn parse(content: &str) -> Result<Element, S3Error> {
     read(format!("<Root>{content}</Root>").as_bytes(), &ROOT)
 }
 
@@ -28,11 +28,11 @@ fn key_of(root: &Element) -> &str {
 }
 
 #[track_caller]
-fn assert_rejected(result: Result<Element, Fault>, cause: &str) {
-    let fault = result.unwrap_err();
-    assert_eq!(fault.code, Code::MalformedXML);
-    assert!(fault.message.contains(cause), "{}", fault.message);
-    assert!(fault.message.len() < 500, "{:.600}", fault.message);
+fn assert_rejected(result: Result<Element, S3Error>, cause: &str) {
+    let error = result.unwrap_err();
+    assert_eq!(error.code, Code::MalformedXML);
+    assert!(error.message.contains(cause), "{}", error.message);
+    assert!(error.message.len() < 500, "{:.600}", error.message);
 }
 
 proptest! {
@@ -49,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn a_number_is_parsed_whole(number in any::<i32>(), suffix in "[ ,._]?[a-z0-9]{1,3}") {
+    fn number_with_trailing_text_is_rejected(number in any::<i32>(), suffix in "[ ,._]?[a-z0-9]{1,3}") {
         let size = |text: &str| {
             let root = parse(&format!("<Item><Key/><Size>{text}</Size></Item>")).ok()?;
             root.child("Item")?.integer("Size")
@@ -97,9 +97,9 @@ fn namespace_prefixes_and_qualified_attributes_are_accepted() {
 #[test]
 fn errors_name_the_element_and_the_cause() {
     let item = "<Item><Key/></Item>";
-    let fault = parse(&format!("{item}\n<Item><Key/>\n<Size>1,095</Size></Item>")).unwrap_err();
+    let error = parse(&format!("{item}\n<Item><Key/>\n<Size>1,095</Size></Item>")).unwrap_err();
     assert_eq!(
-        fault.message,
+        error.message,
         "Invalid XML in Root/Item[2]/Size (line 3): expected an integer without separators or units, found '1,095'."
     );
     for (content, cause) in [
@@ -217,7 +217,7 @@ fn timestamps_follow_rfc_3339() {
         "9999-12-31T23:00:00-01:00",
     ] {
         assert_eq!(
-            date(text).map_err(|fault| fault.code),
+            date(text).map_err(|error| error.code),
             Err(Code::MalformedXML),
             "{text}"
         );
@@ -238,12 +238,12 @@ fn exactly_the_control_characters_become_references() {
 
 #[test]
 fn error_documents_are_escaped_and_bounded() {
-    let fault = Fault::with(Code::InvalidArgument, "a<b").field("Key", "x\u{1}\r&");
-    let text = String::from_utf8(error(&fault, "/bucket/<", "ID").to_vec()).unwrap();
+    let error = S3Error::with(Code::InvalidArgument, "a<b").field("Key", "x\u{1}\r&");
+    let text = String::from_utf8(error_document(&error, "/bucket/<", "ID").to_vec()).unwrap();
     assert!(text.ends_with(
         "<Error><Code>InvalidArgument</Code><Message>a&lt;b</Message><Key>x&#x1;&#xd;&amp;</Key>\
          <Resource>/bucket/&lt;</Resource><RequestId>ID</RequestId></Error>"
     ));
-    let long = fault.field("Value", "\u{20ac}".repeat(1 << 20));
-    assert!(error(&long, "/", "ID").len() < 2 * ERROR_VALUE_MAX_BYTES);
+    let long = error.field("Value", "\u{20ac}".repeat(1 << 20));
+    assert!(error_document(&long, "/", "ID").len() < 2 * ERROR_VALUE_MAX_BYTES);
 }

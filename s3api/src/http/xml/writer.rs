@@ -5,7 +5,7 @@ use std::fmt::{Display, Write as _};
 use bytes::Bytes;
 
 use crate::http::clock::{WallTime, iso_ms, push_iso};
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 use crate::object::{Etag, Timestamp};
 
 /// The start of every document.
@@ -33,7 +33,7 @@ impl Writer {
         Writer { root, text }
     }
 
-    /// Allocates room for `bytes` more bytes.
+    /// Reserves capacity for `bytes` more bytes.
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.text.reserve(bytes);
     }
@@ -94,10 +94,10 @@ pub(crate) fn document(root: &'static str, content: &str) -> String {
     writer.finish()
 }
 
-/// The error document for a fault.
-pub(crate) fn error(fault: &Fault, resource: &str, request_id: &str) -> Bytes {
-    let first = [("Code", fault.code.name()), ("Message", fault.message.as_ref())];
-    let fields = fault.fields.iter().map(|(name, value)| (*name, value.as_str()));
+/// Builds the XML document for an error.
+pub(crate) fn error_document(error: &S3Error, resource: &str, request_id: &str) -> Bytes {
+    let first = [("Code", error.code.name()), ("Message", error.message.as_ref())];
+    let fields = error.fields.iter().map(|(name, value)| (*name, value.as_str()));
     let last = [("Resource", resource), ("RequestId", request_id)];
     let mut writer = Writer::without_namespace("Error");
     for (name, value) in first.into_iter().chain(fields).chain(last) {

@@ -1,29 +1,29 @@
-//! Annotations: PutObjectAnnotation, GetObjectAnnotation, ListObjectAnnotations, DeleteObjectAnnotation, and what becomes of
-//! them when their object is copied.
+//! PutObjectAnnotation, GetObjectAnnotation, ListObjectAnnotations, DeleteObjectAnnotation, and the handling of
+//! annotations in CopyObject.
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED};
 
-use super::read::about_key;
+use super::read::object_error;
 use super::response::with_checksum;
 use super::settings::encryption::with_encryption;
 use super::{action, list, lock};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::BodyError;
-use crate::http::answer::{Answer, Content};
 use crate::http::clock::{self, WallTime};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::headers;
+use crate::http::response::{Content, S3Response};
 use crate::http::xml::{document, escape};
 use crate::object::condition::WriteCondition;
 use crate::object::version::VersionId;
 use crate::routing::headers::OBJECT_IF_MATCH;
 use crate::routing::operation::Operation;
 use crate::s3::address::Address;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::annotations::{
     self, ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan,
     InvalidName, NAME_MAX_BYTES, PutAnnotation, TEXT_MAX_BYTES,
@@ -35,58 +35,72 @@ const OBJECT_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-object-vers
 const PREFIX: &str = "annotation-prefix";
 const LIMIT: &str = "max-annotation-results";
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
-    let (key, mut version) = (call.object()?, call.version()?);
-    if version.is_none() && Gate::again(&call, &bucket).rules().is_versioned {
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, action(operation)).await?;
+    let (key, mut version) = (request.object_key()?, request.version()?);
+    if version.is_none() && Authorizer::for_authorized(&request, &bucket).rules().is_versioned {
         // The response names the version, so the operation must apply to exactly that one.
-        let current = door.store.head_object(&bucket, &key).await;
-        version = VersionId::of(&current.map_err(|error| about_key(error, &call, &bucket))?.metadata);
+        let current = server.store.head_object(&bucket, &key).await;
+        version = VersionId::of(
+            &current
+                .map_err(|error| object_error(error, &request, &bucket))?
+                .metadata,
+        );
     }
     let object = Address {
         bucket: &bucket,
         key: &key,
         version: version.as_ref(),
     };
-    let answer = match operation.name {
-        "PutObjectAnnotation" => put(door, call, object).await,
-        "GetObjectAnnotation" => get(door, &call, object).await,
-        "ListObjectAnnotations" => list(door, &call, object).await,
-        _ => delete(door, &call, object).await,
+    let response = match operation.name {
+        "PutObjectAnnotation" => put(server, request, object).await,
+        "GetObjectAnnotation" => get(server, &request, object).await,
+        "ListObjectAnnotations" => list(server, &request, object).await,
+        _ => delete(server, &request, object).await,
     };
-    Ok(answer?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
+    Ok(response?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
 }
 
-async fn put<S: ObjectStore>(door: &Door<S>, mut call: Call, object: Address<'_>) -> Result<Answer, Fault> {
-    let origin = call.origin()?;
+async fn put<S: ObjectStore>(
+    server: &ServerState<S>,
+    mut request: S3Request,
+    object: Address<'_>,
+) -> Result<S3Response, S3Error> {
+    let origin = request.origin()?;
     let put = PutAnnotation {
-        name: name(&call)?,
-        object: condition(&call)?,
+        name: parse_name(&request)?,
+        object: parse_condition(&request)?,
     };
     let name = put.name.clone();
-    let text = text(&mut call).await?;
-    let bypass = lock::bypass(door, &call, &Gate::again(&call, object.bucket), object).await?;
-    let put = object.put_annotation(&door.store, &origin, put, text, bypass).await;
-    let info = put.map_err(|error| about_key(error, &call, object.bucket))?;
+    let text = read_payload(&mut request).await?;
+    let bypass = lock::bypass(
+        server,
+        &request,
+        &Authorizer::for_authorized(&request, object.bucket),
+        object,
+    )
+    .await?;
+    let put = object.put_annotation(&server.store, &origin, put, text, bypass).await;
+    let info = put.map_err(|error| object_error(error, &request, object.bucket))?;
     let content = format!(
         "<Key>{}</Key><AnnotationName>{name}</AnnotationName>",
         escape(object.key.as_str())
     );
-    let answer = Answer::xml(document("PutObjectAnnotationResult", &content)).header(ETAG, info.etag.to_string());
-    Ok(with_encryption(with_checksum(answer, &info), &info.metadata))
+    let response = S3Response::xml(document("PutObjectAnnotationResult", &content)).header(ETAG, info.etag.to_string());
+    Ok(with_encryption(with_checksum(response, &info), &info.metadata))
 }
 
-/// The text that a request brings. It is short, so it is read before anything is stored.
-async fn text(call: &mut Call) -> Result<Body, Fault> {
+/// Reads and validates the annotation in the request body. It is small, so it is buffered before anything is stored.
+async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
     let too_large = || {
         let limit = TEXT_MAX_BYTES.to_string();
-        Fault::new(Code::EntityTooLarge).field("MaxSizeAllowed", limit)
+        S3Error::new(Code::EntityTooLarge).field("MaxSizeAllowed", limit)
     };
-    let body = call.take_body().measured(&call.headers)?;
+    let body = request.take_body().sized(&request.headers)?;
     if let Some(size) = body.announced_size().filter(|size| *size > TEXT_MAX_BYTES) {
         return Err(too_large().field("ProposedSize", size.to_string()));
     }
@@ -98,7 +112,7 @@ async fn text(call: &mut Call) -> Result<Body, Fault> {
     };
     if text.is_empty() {
         let message = "The annotation payload must be between 1 byte and 1 MiB in size.";
-        return Err(Fault::with(Code::InvalidRequest, message));
+        return Err(S3Error::with(Code::InvalidRequest, message));
     }
     match std::str::from_utf8(&text) {
         Ok(_) => Ok(Body::from_bytes(text).asking_for(algorithm)),
@@ -106,68 +120,79 @@ async fn text(call: &mut Call) -> Result<Body, Fault> {
     }
 }
 
-async fn get<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
-    let name = name(call)?;
-    let found = object.get_annotation(&door.store, &name).await;
-    let mut text = found.map_err(|error| about_key(error, call, object.bucket))?;
-    annotations::unlock(&door.store, &mut text).await?;
+async fn get<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
+    object: Address<'_>,
+) -> Result<S3Response, S3Error> {
+    let name = parse_name(request)?;
+    let found = object.get_annotation(&server.store, &name).await;
+    let mut text = found.map_err(|error| object_error(error, request, object.bucket))?;
+    annotations::unlock(&server.store, &mut text).await?;
     let info = text.info();
-    let mut answer = Answer::empty(StatusCode::OK)
+    let mut response = S3Response::empty(StatusCode::OK)
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
         .header(ETAG, info.etag.to_string())
         .header(LAST_MODIFIED, clock::http(info.modified));
-    answer = with_encryption(answer, &info.metadata);
-    let mode = headers::text(&call.headers, "x-amz-checksum-mode")?;
+    response = with_encryption(response, &info.metadata);
+    let mode = headers::text(&request.headers, "x-amz-checksum-mode")?;
     if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")) {
-        answer = with_checksum(answer, info);
+        response = with_checksum(response, info);
     }
     let size = info.size;
     let content = Content::Stream(text.read(0..size), size);
-    Ok(Answer { content, ..answer })
+    Ok(S3Response { content, ..response })
 }
 
-async fn list<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
-    let prefix = call.query.text(PREFIX).unwrap_or_default();
-    if prefix.len() > NAME_MAX_BYTES || !annotations::has_characters_of_names(prefix) {
+async fn list<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
+    object: Address<'_>,
+) -> Result<S3Response, S3Error> {
+    let prefix = request.query.text(PREFIX).unwrap_or_default();
+    if prefix.len() > NAME_MAX_BYTES || !annotations::has_only_name_characters(prefix) {
         return Err(Code::InvalidPrefix.into());
     }
-    let most = u32::try_from(ANNOTATIONS_MAX).unwrap_or(u32::MAX);
-    let limit = call.query.number(LIMIT, most)?.unwrap_or(most);
+    let max = u32::try_from(ANNOTATIONS_MAX).unwrap_or(u32::MAX);
+    let limit = request.query.number(LIMIT, max)?.unwrap_or(max);
     if limit == 0 {
-        return Err(Fault::argument(
+        return Err(S3Error::argument(
             LIMIT,
             "0",
             "max-annotation-results must be at least 1.",
         ));
     }
-    let token = call.query.text("continuation-token");
+    let token = request.query.text("continuation-token");
     let scan = AnnotationScan {
         prefix: prefix.to_owned(),
         after: token.map(list::decode_token).transpose()?,
         limit: limit as usize,
     };
-    let page = object.list_annotations(&door.store, scan).await;
-    let AnnotationPage { entries, resume } = page.map_err(|error| about_key(error, call, object.bucket))?;
+    let page = object.list_annotations(&server.store, scan).await;
+    let AnnotationPage { entries, resume } = page.map_err(|error| object_error(error, request, object.bucket))?;
     let element = |name: &str, value: Option<String>| {
         let value = value.map(|value| format!("<{name}>{}</{name}>", escape(&value)));
         value.unwrap_or_default()
     };
     let count = entries.len().to_string();
-    let entries: String = entries.iter().map(entry).collect();
+    let entries: String = entries.iter().map(format_entry).collect();
     let content = [
         element("Bucket", Some(object.bucket.name.to_string())),
         element("Key", Some(object.key.as_str().to_owned())),
-        element("AnnotationPrefix", call.query.text(PREFIX).map(str::to_owned)),
+        element("AnnotationPrefix", request.query.text(PREFIX).map(str::to_owned)),
         element("MaxAnnotationResults", Some(limit.to_string())),
         element("AnnotationCount", Some(count)),
         element("ContinuationToken", token.map(str::to_owned)),
         element("NextContinuationToken", resume.as_deref().map(list::encode_token)),
         format!("<Annotations>{entries}</Annotations>"),
     ];
-    Ok(Answer::xml(document("ListObjectAnnotationsResult", &content.concat())))
+    Ok(S3Response::xml(document(
+        "ListObjectAnnotationsResult",
+        &content.concat(),
+    )))
 }
 
-fn entry(Annotation { name, info }: &Annotation) -> String {
+fn format_entry(Annotation { name, info }: &Annotation) -> String {
     let modified = clock::iso(WallTime::from_seconds(info.modified.seconds().cast_signed()));
     let algorithm = info.checksum.map(|checksum| checksum.value.algorithm().name());
     let algorithm = algorithm.map(|name| format!("<ChecksumAlgorithm>{name}</ChecksumAlgorithm>"));
@@ -180,60 +205,82 @@ fn entry(Annotation { name, info }: &Annotation) -> String {
     )
 }
 
-async fn delete<S: ObjectStore>(door: &Door<S>, call: &Call, object: Address<'_>) -> Result<Answer, Fault> {
-    let origin = call.origin()?;
-    let (name, condition) = (name(call)?, condition(call)?);
-    let bypass = lock::bypass(door, call, &Gate::again(call, object.bucket), object).await?;
-    let deleted = object.delete_annotation(&door.store, &origin, &name, condition, bypass);
-    deleted.await.map_err(|error| about_key(error, call, object.bucket))?;
-    Ok(Answer::empty(StatusCode::NO_CONTENT))
+async fn delete<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
+    object: Address<'_>,
+) -> Result<S3Response, S3Error> {
+    let origin = request.origin()?;
+    let (name, condition) = (parse_name(request)?, parse_condition(request)?);
+    let bypass = lock::bypass(
+        server,
+        request,
+        &Authorizer::for_authorized(request, object.bucket),
+        object,
+    )
+    .await?;
+    let deleted = object.delete_annotation(&server.store, &origin, &name, condition, bypass);
+    deleted
+        .await
+        .map_err(|error| object_error(error, request, object.bucket))?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }
 
-fn name(call: &Call) -> Result<AnnotationName, Fault> {
-    let name = call.query.get("annotationName").unwrap_or_default();
+fn parse_name(request: &S3Request) -> Result<AnnotationName, S3Error> {
+    let name = request.query.get("annotationName").unwrap_or_default();
     AnnotationName::parse(name).map_err(|invalid| match invalid {
         InvalidName::TooLong => Code::AnnotationNameTooLong.into(),
         InvalidName::Characters | InvalidName::Reserved => {
             let message = format!("The annotation name you provided is invalid: {invalid}.");
-            Fault::with(Code::InvalidAnnotationName, message).field("AnnotationName", name)
+            S3Error::with(Code::InvalidAnnotationName, message).field("AnnotationName", name)
         }
     })
 }
 
-/// What must be true of the object.
-fn condition(call: &Call) -> Result<WriteCondition, Fault> {
+/// The precondition on the annotated object.
+fn parse_condition(request: &S3Request) -> Result<WriteCondition, S3Error> {
     Ok(WriteCondition {
-        if_match: headers::etags(&call.headers, OBJECT_IF_MATCH)?,
+        if_match: headers::etags(&request.headers, OBJECT_IF_MATCH)?,
         if_none_match: None,
     })
 }
 
-/// Whether a copy has the annotations of its source. That takes the right to read them and to write them, but only where
-/// there are some.
-pub(super) async fn of_copy<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
+/// Whether a copy gets the annotations of its source. If the source has any, that requires permission to read and to
+/// write annotations.
+pub(super) async fn copy_directive<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
     source: Address<'_>,
     to: &BucketInfo,
-) -> Result<AnnotationDirective, Fault> {
-    match headers::text(&call.headers, DIRECTIVE)? {
+) -> Result<AnnotationDirective, S3Error> {
+    match headers::text(&request.headers, DIRECTIVE)? {
         None | Some("COPY") => {}
         Some("EXCLUDE") => return Ok(AnnotationDirective::Exclude),
-        Some(other) => return Err(Fault::argument(DIRECTIVE, other, "Unknown annotation directive.")),
+        Some(other) => return Err(S3Error::argument(DIRECTIVE, other, "Unknown annotation directive.")),
     }
-    let (mut source_gate, gate) = (
-        Gate::find(call, door, &source.bucket.name, "x-amz-source-expected-bucket-owner").await?,
-        Gate::again(call, to),
+    let (mut source_authorizer, authorizer) = (
+        Authorizer::for_bucket(
+            request,
+            server,
+            &source.bucket.name,
+            "x-amz-source-expected-bucket-owner",
+        )
+        .await?,
+        Authorizer::for_authorized(request, to),
     );
-    source_gate.version = source.version.cloned();
+    source_authorizer.version = source.version.cloned();
     let (read, write) = ("GetObjectAnnotation", "PutObjectAnnotation");
-    if source_gate.allows(door, read, Action::Read, Some(source.key)).await?
-        && gate.allows(door, write, Action::Write, call.target.key()).await?
+    if source_authorizer
+        .allows(server, read, Action::Read, Some(source.key))
+        .await?
+        && authorizer
+            .allows(server, write, Action::Write, request.target.key())
+            .await?
     {
         return Ok(AnnotationDirective::Copy);
     }
-    let some = source.list_annotations(&door.store, AnnotationScan::first(1)).await?;
-    match some.entries.is_empty() {
+    let first_page = source.list_annotations(&server.store, AnnotationScan::first(1)).await?;
+    match first_page.entries.is_empty() {
         true => Ok(AnnotationDirective::Exclude),
         false => Err(Code::AccessDenied.into()),
     }

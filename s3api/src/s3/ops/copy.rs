@@ -9,14 +9,14 @@ use super::multipart::target;
 use super::read::now;
 use super::response::{with_new_version, write_object_checksum, write_part_checksum};
 use super::settings::encryption;
-use super::settings::lifecycle::with_end;
+use super::settings::lifecycle::with_expiration;
 use super::{acl, annotations, content_addressing, lock, metadata, tagging};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::encryption::{BodyKey, Seal};
 use crate::error::StoreError;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::uri::{self, Target};
 use crate::http::xml::Writer;
 use crate::http::{headers, range};
@@ -24,17 +24,17 @@ use crate::object::condition::ReadVerdict;
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
 use crate::s3::address::{Address, parse_version};
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::content_addressing::hash_in;
 use crate::store::{CopyObject, ObjectReader, ObjectStore};
 use crate::tags::Tags;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 
-/// How the headers begin that give a copy something of its own.
-const REPLACING: [&str; 7] = [
+/// The prefixes of the headers that make a copy differ from its source.
+const MODIFYING_HEADERS: [&str; 7] = [
     "x-amz-acl",
     "x-amz-checksum-algorithm",
     "x-amz-grant-",
@@ -44,8 +44,8 @@ const REPLACING: [&str; 7] = [
     "x-amz-website-redirect-location",
 ];
 
-pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let opened = open_source(door, &call).await?;
+pub(crate) async fn object<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let opened = open_source(server, &request).await?;
     let from = Address {
         bucket: &opened.bucket,
         key: &opened.key,
@@ -53,73 +53,79 @@ pub(crate) async fn object<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
     };
     let (source, encryption) = (opened.reader, opened.encryption);
     let source_version = VersionId::of(&source.info().metadata);
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (key, origin) = (call.object()?, call.origin()?);
-    // The scene has the settings from the lookup of the source, if that had the same name. It may have been replaced since.
-    let settings = door.store.settings(&bucket).await?;
-    content_addressing::check_copy(&settings, &key, &call.headers, opened.verified_hash)?;
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (key, origin) = (request.object_key()?, request.origin()?);
+    // The request context has the settings from the lookup of the source, if that bucket had the same name. The bucket
+    // may have been replaced since.
+    let settings = server.store.settings(&bucket).await?;
+    content_addressing::check_copy(&settings, &key, &request.headers, opened.verified_hash)?;
     if source.info().size > PUT_MAX_BYTES {
         let text = format!(
             "The specified copy source is larger than the maximum allowable size for a copy source: {PUT_MAX_BYTES}"
         );
-        return Err(Fault::with(Code::InvalidRequest, text));
+        return Err(S3Error::with(Code::InvalidRequest, text));
     }
     // Copying a version onto its own key restores it, which is a change.
     let onto_itself = (from.bucket, from.key, from.version) == (&bucket, &key, None);
-    let mut metadata = tagging::of_copy(
-        &call.headers,
+    let mut metadata = tagging::apply_to_copy(
+        &request.headers,
         &source.info().metadata,
-        metadata(&call, source.info(), onto_itself)?,
+        copy_metadata(&request, source.info(), onto_itself)?,
     )?;
-    acl::own(&call, &bucket, &mut metadata)?;
-    lock::apply_headers(door, &call, &bucket, &mut metadata).await?;
+    acl::record_owner(&request, &bucket, &mut metadata)?;
+    lock::apply_headers(server, &request, &bucket, &mut metadata).await?;
     let copy = CopyObject {
-        key: encryption::seal_copy(door, &call, &bucket, &mut metadata, encryption).await?,
+        key: encryption::seal_copy(server, &request, &bucket, &mut metadata, encryption).await?,
         metadata,
-        condition: headers::write_condition(&call.headers)?,
-        checksum: headers::algorithm(&call.headers, "x-amz-checksum-algorithm")?,
-        annotations: annotations::of_copy(door, &call, from, &bucket).await?,
+        condition: headers::write_condition(&request.headers)?,
+        checksum: headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?,
+        annotations: annotations::copy_directive(server, &request, from, &bucket).await?,
     };
-    let info = door.store.copy_object(&origin, source, &bucket, &key, copy).await?;
+    let info = server.store.copy_object(&origin, source, &bucket, &key, copy).await?;
     let mut writer = Writer::new("CopyObjectResult");
     writer
         .optional("ChecksumType", info.checksum.map(|checksum| checksum.kind.name()))
         .etag(&info.etag)
         .time("LastModified", info.modified);
     write_object_checksum(&mut writer, &info);
-    let answer =
-        Answer::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
-    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
-    Ok(encryption::with_encryption(answer, &info.metadata))
+    let response =
+        S3Response::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
+    let response = with_expiration(
+        with_new_version(response, &info),
+        &request.context.settings(),
+        &key,
+        &info,
+    );
+    Ok(encryption::with_encryption(response, &info.metadata))
 }
 
-pub(crate) async fn part<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let source = open_source(door, &call).await?.reader;
+pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let source = open_source(server, &request).await?.reader;
     let source_version = VersionId::of(&source.info().metadata);
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (origin, target) = (call.origin()?, target(&call)?);
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (origin, target) = (request.origin()?, target(&request)?);
     let size = source.info().size;
-    let range = match headers::text(&call.headers, "x-amz-copy-source-range")? {
+    let range = match headers::text(&request.headers, "x-amz-copy-source-range")? {
         Some(text) => range::of_source(text, size)?,
         None => 0..size,
     };
     if range.end - range.start > PUT_MAX_BYTES {
         return Err(Code::EntityTooLarge.into());
     }
-    let part = match encryption::customer_key(door, &call, "")? {
-        None => door.store.copy_part(&origin, source, range, &bucket, &target).await?,
+    let part = match encryption::customer_key(server, &request, "")? {
+        None => server.store.copy_part(&origin, source, range, &bucket, &target).await?,
         customer_key => {
             let size = range.end - range.start;
             let body = Body::from_stream(source.read(range), size).with_customer_key(customer_key);
-            door.store.put_part(&origin, &bucket, &target, body).await?
+            server.store.put_part(&origin, &bucket, &target, body).await?
         }
     };
     let mut writer = Writer::new("CopyPartResult");
     writer.etag(&part.etag).time("LastModified", part.modified);
     write_part_checksum(&mut writer, part.checksums.first().copied());
-    let answer =
-        Answer::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
-    Ok(encryption::of_part(answer, &part))
+    let response =
+        S3Response::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
+    Ok(encryption::with_part_encryption(response, &part))
 }
 
 /// The opened source of a copy.
@@ -134,41 +140,46 @@ struct Source<R> {
     encryption: Option<(Seal, BodyKey)>,
 }
 
-/// Opens the source, if the caller may read it and the conditions on it hold. It comes before the target, whose policy can ask
-/// what is copied there.
-async fn open_source<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Source<S::Reader>, Fault> {
-    let header = headers::text(&call.headers, "x-amz-copy-source")?.unwrap_or_default();
+/// Opens the source, if the caller may read it and its preconditions hold. This precedes the authorisation of the
+/// destination, whose policy can depend on the source.
+async fn open_source<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
+) -> Result<Source<S::Reader>, S3Error> {
+    let header = headers::text(&request.headers, "x-amz-copy-source")?.unwrap_or_default();
     let (bucket, mut key, version) = parse_source(header)?;
-    let mut gate = Gate::find(call, door, &bucket, "x-amz-source-expected-bucket-owner").await?;
+    let mut authorizer = Authorizer::for_bucket(request, server, &bucket, "x-amz-source-expected-bucket-owner").await?;
     // Without versioning, the null version is the object itself, and s3:GetObject suffices.
-    gate.version = version.filter(|version| gate.rules().is_versioned || !version.is_null());
-    let mut found = gate.address(&key).get(&door.store).await;
+    authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
+    let mut found = authorizer.address(&key).get(&server.store).await;
     let is_missing = match found {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
-        Err(StoreError::DeleteMarker { .. }) => gate.version.is_none(),
+        Err(StoreError::DeleteMarker { .. }) => authorizer.version.is_none(),
         Ok(_) | Err(_) => false,
     };
-    // Some clients (Go's `url.QueryEscape`) write a space as a plus; others write a plus as it is.
+    // Some clients (Go's `url.QueryEscape`) encode a space as `+`, whereas others send a literal `+` unencoded.
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
-        found = gate.address(&key).get(&door.store).await;
+        found = authorizer.address(&key).get(&server.store).await;
     }
-    let read = gate.read(&key, pin!(ready(found)), S::Reader::info).await;
-    let mut reader = read.map_err(about_source)?;
-    let encryption = encryption::unlock(door, call, "x-amz-copy-source-", &mut reader).await?;
-    call.scene.set_copy_source(&gate.bucket, &bucket, &key);
-    if call.scene.operation.name == "CopyObject" {
+    let read = authorizer.read(&key, pin!(ready(found)), S::Reader::info).await;
+    let mut reader = read.map_err(source_error)?;
+    let encryption = encryption::unlock(server, request, "x-amz-copy-source-", &mut reader).await?;
+    request.context.set_copy_source(&authorizer.bucket, &bucket, &key);
+    if request.context.operation.name == "CopyObject" {
         let metadata = &reader.info().metadata;
-        if tagging::are_copied(&call.headers)? && !Tags::of(metadata).is_empty() {
-            gate.require(door, "GetObjectTagging", Action::Read, Some(&key)).await?;
+        if tagging::are_copied(&request.headers)? && !Tags::of(metadata).is_empty() {
+            authorizer
+                .require(server, "GetObjectTagging", Action::Read, Some(&key))
+                .await?;
         }
-        let copy = tagging::of_copy(&call.headers, metadata, Metadata::default())?;
-        call.scene.set_new_tags(Tags::of(&copy));
+        let copy = tagging::apply_to_copy(&request.headers, metadata, Metadata::default())?;
+        request.context.set_new_tags(Tags::of(&copy));
     }
-    let verified_hash = gate.settings.content_addressing().and_then(|_| hash_in(&key));
-    let (bucket, version) = (gate.bucket, gate.version);
-    let condition = headers::read_condition(&call.headers, "x-amz-copy-source-")?;
-    match condition.judge_at(now(door), reader.info()) {
+    let verified_hash = authorizer.settings.content_addressing().and_then(|_| hash_in(&key));
+    let (bucket, version) = (authorizer.bucket, authorizer.version);
+    let condition = headers::read_condition(&request.headers, "x-amz-copy-source-")?;
+    match condition.judge_at(now(server), reader.info()) {
         ReadVerdict::Send => Ok(Source {
             bucket,
             key,
@@ -182,21 +193,21 @@ async fn open_source<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Sour
 }
 
 /// The headers of a delete marker would seem to describe the destination, so they are dropped.
-fn about_source(fault: Fault) -> Fault {
-    if fault.code == Code::MethodNotAllowed {
+fn source_error(error: S3Error) -> S3Error {
+    if error.code == Code::MethodNotAllowed {
         let text = "The source of a copy request may not specifically refer to a delete marker by version id.";
-        return Fault::with(Code::InvalidRequest, text);
+        return S3Error::with(Code::InvalidRequest, text);
     }
-    Fault {
+    S3Error {
         headers: Vec::new(),
-        ..fault
+        ..error
     }
 }
 
-/// `[/]bucket/key[?versionId=…]`, percent-coded.
-fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Option<VersionId>), Fault> {
-    let wrong = || {
-        Fault::argument(
+/// Parses a percent-encoded `[/]bucket/key[?versionId=…]`.
+fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Option<VersionId>), S3Error> {
+    let invalid = || {
+        S3Error::argument(
             "x-amz-copy-source",
             text,
             "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
@@ -208,7 +219,7 @@ fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Opt
     let version = version.map(|version| parse_version("x-amz-copy-source", &uri::decode(version)?));
     let version = version.transpose()?;
     let path = path.strip_prefix('/').unwrap_or(path);
-    // Some clients code the slash behind the bucket as well.
+    // Some clients also encode the slash after the bucket name.
     let path = if path.contains('/') {
         path.to_owned()
     } else {
@@ -216,28 +227,28 @@ fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Opt
     };
     match Target::parse(&format!("/{path}"), "", None) {
         Ok(Target::Object(bucket, key)) => Ok((bucket, key, version)),
-        Ok(Target::Service | Target::Bucket(_)) => Err(wrong()),
-        Err(fault) => Err(fault),
+        Ok(Target::Service | Target::Bucket(_)) => Err(invalid()),
+        Err(error) => Err(error),
     }
 }
 
-fn metadata(call: &Call, source: &ObjectInfo, onto_itself: bool) -> Result<Metadata, Fault> {
-    let given = metadata::parse(&call.headers)?;
-    match headers::text(&call.headers, "x-amz-metadata-directive")? {
-        Some("REPLACE") => Ok(given),
-        None | Some("COPY") if onto_itself && !replaces(&call.headers) => Err(Fault::with(
+fn copy_metadata(request: &S3Request, source: &ObjectInfo, onto_itself: bool) -> Result<Metadata, S3Error> {
+    let requested = metadata::parse(&request.headers)?;
+    match headers::text(&request.headers, "x-amz-metadata-directive")? {
+        Some("REPLACE") => Ok(requested),
+        None | Some("COPY") if onto_itself && !modifies_object(&request.headers) => Err(S3Error::with(
             Code::InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's \
              metadata, storage class, website redirect location or encryption attributes.",
         )),
         None | Some("COPY") => Ok(Metadata {
-            website_redirect_location: given.website_redirect_location,
-            storage_class: given.storage_class,
+            website_redirect_location: requested.website_redirect_location,
+            storage_class: requested.storage_class,
             // The ACL, the lock and the version ID are never copied.
-            beside: given.beside,
+            beside: requested.beside,
             ..source.metadata.clone()
         }),
-        Some(other) => Err(Fault::argument(
+        Some(other) => Err(S3Error::argument(
             "x-amz-metadata-directive",
             other,
             "Unknown metadata directive.",
@@ -245,12 +256,12 @@ fn metadata(call: &Call, source: &ObjectInfo, onto_itself: bool) -> Result<Metad
     }
 }
 
-/// Whether a copy is asked to differ from its source in more than metadata. What is named counts, also when it is what the
-/// source has: `--storage-class STANDARD` is how people write objects again in place.
-fn replaces(headers: &HeaderMap) -> bool {
-    let named = |name: &str| REPLACING.iter().any(|beginning| name.starts_with(beginning));
+/// Whether the request changes more than the copy's metadata. A header counts even if it repeats the source's value,
+/// because users rewrite objects in place with `--storage-class STANDARD`.
+fn modifies_object(headers: &HeaderMap) -> bool {
+    let is_modifying = |name: &str| MODIFYING_HEADERS.iter().any(|prefix| name.starts_with(prefix));
     let directive = headers.get("x-amz-tagging-directive");
-    headers.keys().any(|name| named(name.as_str())) || directive.is_some_and(|directive| directive == "REPLACE")
+    headers.keys().any(|name| is_modifying(name.as_str())) || directive.is_some_and(|directive| directive == "REPLACE")
 }
 
 #[cfg(test)]
@@ -258,11 +269,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_come_in_many_forms() {
+    fn copy_source_is_parsed_in_every_supported_form() {
         let parse = |text| {
             parse_source(text)
                 .map(|(bucket, key, _)| format!("{bucket} {key}"))
-                .map_err(|fault| fault.code)
+                .map_err(|error| error.code)
         };
         assert_eq!(parse("/bucket/a/b"), Ok("bucket a/b".to_owned()));
         assert_eq!(parse("bucket/a%20b%2Fc+d"), Ok("bucket a b/c+d".to_owned()));

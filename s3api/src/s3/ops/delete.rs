@@ -9,9 +9,9 @@ use tokio::task::yield_now;
 use super::{content_addressing, lock};
 use crate::bucket::Action;
 use crate::error::StoreError;
-use crate::http::answer::{Answer, Content};
 use crate::http::connection::now;
-use crate::http::fault::{Code, DELETE_MARKER, Fault};
+use crate::http::error::{Code, DELETE_MARKER, S3Error};
+use crate::http::response::{Content, S3Response};
 use crate::http::xml::budget::{BUDGET, SMALL_MAX_BYTES};
 use crate::http::xml::schema::{boolean, group, http_time, integer, text, token};
 use crate::http::xml::{self, Element, Schema, Writer};
@@ -22,13 +22,13 @@ use crate::object::version::{VERSION_ID, VersionId};
 use crate::object::{Etag, ObjectKey, Timestamp};
 use crate::routing::headers::{IF_MODIFIED, IF_SIZE};
 use crate::s3::address::{Address, parse_version};
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 use crate::store::versions::{DeleteObject, Deletion};
 
-/// The most keys in one request.
+/// The maximum number of keys in one request.
 const KEYS_MAX: usize = 1000;
 
 /// The body of DeleteObjects.
@@ -44,38 +44,43 @@ const OBJECT: Schema = group(
     ],
 );
 
-pub(crate) async fn one<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let (gate, key) = (call.gate(door).await?, call.object()?);
-    gate.admit(door, Action::Write).await?;
-    let wanted = Wanted::of_headers(&call.headers)?;
-    let deletion = wanted.delete(door, &call, &gate, gate.address(&key)).await?;
+pub(crate) async fn delete_object<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    authorizer.authorize(server, Action::Write).await?;
+    let preconditions = Preconditions::of_headers(&request.headers)?;
+    let deletion = preconditions
+        .delete(server, &request, &authorizer, authorizer.address(&key))
+        .await?;
     let name = HeaderName::from_static;
-    Ok(Answer::empty(StatusCode::NO_CONTENT)
+    Ok(S3Response::empty(StatusCode::NO_CONTENT)
         .opt_header(name(VERSION_ID), deletion.version.as_ref().map(VersionId::as_str))
         .opt_header(name(DELETE_MARKER), deletion.is_delete_marker.then_some("true")))
 }
 
-/// What an object must be like to be deleted.
-struct Wanted {
+/// The preconditions that an object must meet to be deleted.
+struct Preconditions {
     condition: WriteCondition,
     size: Option<u64>,
-    /// In whole seconds, as clients are told it.
+    /// The modification time in seconds, which is the precision that clients see.
     modified: Option<u64>,
 }
 
-impl Wanted {
-    fn of_headers(given: &HeaderMap) -> Result<Wanted, Fault> {
-        let wrong = |name, value, text| Fault::argument(name, value, text);
-        let size = headers::text(given, IF_SIZE)?.map(|text| {
+impl Preconditions {
+    fn of_headers(request_headers: &HeaderMap) -> Result<Preconditions, S3Error> {
+        let invalid = |name, value, text| S3Error::argument(name, value, text);
+        let size = headers::text(request_headers, IF_SIZE)?.map(|text| {
             let size = text.parse().ok();
-            size.ok_or_else(|| wrong(IF_SIZE, text, "The size must be a non-negative integer."))
+            size.ok_or_else(|| invalid(IF_SIZE, text, "The size must be a non-negative integer."))
         });
-        let modified = headers::text(given, IF_MODIFIED)?.map(|text| {
+        let modified = headers::text(request_headers, IF_MODIFIED)?.map(|text| {
             let time = clock::parse_http(text).map(Timestamp::seconds);
-            time.ok_or_else(|| wrong(IF_MODIFIED, text, "The time must be an HTTP date."))
+            time.ok_or_else(|| invalid(IF_MODIFIED, text, "The time must be an HTTP date."))
         });
-        Ok(Wanted {
-            condition: headers::write_condition(given)?,
+        Ok(Preconditions {
+            condition: headers::write_condition(request_headers)?,
             size: size.transpose()?,
             modified: modified.transpose()?,
         })
@@ -84,49 +89,49 @@ impl Wanted {
     /// Deletes the addressed object or version if it meets the conditions. A delete marker meets none.
     async fn delete<S: ObjectStore>(
         self,
-        door: &Door<S>,
-        call: &Call,
-        gate: &Gate<'_>,
+        server: &ServerState<S>,
+        request: &S3Request,
+        authorizer: &Authorizer<'_>,
         address: Address<'_>,
-    ) -> Result<Deletion, Fault> {
-        content_addressing::check_delete(&gate.settings)?;
+    ) -> Result<Deletion, S3Error> {
+        content_addressing::check_delete(&authorizer.settings)?;
         let mut delete = DeleteObject {
             version: address.version.cloned(),
             condition: self.condition.clone(),
             bypass: Bypass::None,
         };
         if address.version.is_some() {
-            delete.bypass = lock::bypass(door, call, gate, address).await?;
+            delete.bypass = lock::bypass(server, request, authorizer, address).await?;
         }
         if self.size.is_some() || self.modified.is_some() {
-            let found = match address.head(&door.store).await {
+            let found = match address.head(&server.store).await {
                 Ok(found) => found,
-                Err(error) => return self.without_object(error, address),
+                Err(error) => return self.handle_missing(error, address),
             };
-            let is_alike = self.size.is_none_or(|size| size == found.size)
+            let is_match = self.size.is_none_or(|size| size == found.size)
                 && self.modified.is_none_or(|seconds| seconds == found.modified.seconds());
-            if !is_alike {
+            if !is_match {
                 return Err(Code::PreconditionFailed.into());
             }
             self.condition.holds(Some(&found.etag)).map_err(StoreError::from)?;
             // An object that was written since then stays unless it has the same content, because stores compare only ETags.
             delete.condition = WriteCondition::replace(found.etag);
         }
-        let origin = call.origin()?;
-        match door.store.delete(&origin, address.bucket, address.key, delete).await {
+        let origin = request.origin()?;
+        match server.store.delete(&origin, address.bucket, address.key, delete).await {
             Ok(deletion) => Ok(deletion),
             // A condition does not distinguish a delete marker from a missing object.
-            Err(StoreError::NoSuchKey) if gate.rules().is_versioned => match address.head(&door.store).await {
+            Err(StoreError::NoSuchKey) if authorizer.rules().is_versioned => match address.head(&server.store).await {
                 Ok(_) => Err(Code::PreconditionFailed.into()),
-                Err(error) => self.without_object(error, address),
+                Err(error) => self.handle_missing(error, address),
             },
-            Err(error) => self.without_object(error, address),
+            Err(error) => self.handle_missing(error, address),
         }
     }
 
     /// The result if the store did not find the object. That fails `If-Match`, unless the request has a unique version ID:
     /// such a version cannot have been replaced, so the request is a retry.
-    fn without_object(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, Fault> {
+    fn handle_missing(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, S3Error> {
         let is_done = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
         match (error, is_done) {
             (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => Ok(Deletion {
@@ -140,16 +145,19 @@ impl Wanted {
     }
 }
 
-/// Each key is decided about by itself, so that a client may name some that it may not delete.
-pub(crate) async fn many<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Result<Answer, Fault> {
-    let body = call.take_body();
-    let gate = call.gate(door).await?;
-    let document = body.document(&call.headers, door.config.xml_max_bytes).await?;
+/// DeleteObjects. Each key is authorised separately, so a denied key does not fail the whole request.
+pub(crate) async fn delete_objects<S: ObjectStore>(
+    server: &ServerState<S>,
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let body = request.take_body();
+    let authorizer = request.authorizer(server).await?;
+    let document = body.document(&request.headers, server.config.xml_max_bytes).await?;
     let delete = xml::read(&document, &DELETE)?;
     let objects: Vec<&Element> = delete.children("Object").collect();
-    let results: Vec<Result<Deletion, Fault>> = stream::iter(0..objects.len())
-        .map(|index| remove(door, &call, &gate, objects[index]))
-        .buffered(door.config.delete_parallelism.max(1))
+    let results: Vec<Result<Deletion, S3Error>> = stream::iter(0..objects.len())
+        .map(|index| delete_entry(server, &request, &authorizer, objects[index]))
+        .buffered(server.config.delete_parallelism.max(1))
         .collect()
         .await;
     let report = report(&objects, &results, delete.boolean("Quiet") == Some(true));
@@ -158,39 +166,39 @@ pub(crate) async fn many<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Resu
 }
 
 /// The report repeats the keys of the request, so a large one counts against the memory budget until it is sent.
-fn respond(report: String) -> Result<Answer, Fault> {
+fn respond(report: String) -> Result<S3Response, S3Error> {
     if report.len() <= SMALL_MAX_BYTES {
-        return Ok(Answer::xml(report));
+        return Ok(S3Response::xml(report));
     }
     let buffer = BUDGET.buffer(report.len(), now());
     buffer.append(report.as_bytes(), now())?;
-    Ok(Answer {
+    Ok(S3Response {
         content: Content::Stream(buffer.into_stream(), report.len() as u64),
-        ..Answer::xml(Bytes::new())
+        ..S3Response::xml(Bytes::new())
     })
 }
 
 /// Deletes one entry of a DeleteObjects.
-async fn remove<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
-    gate: &Gate<'_>,
+async fn delete_entry<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
+    authorizer: &Authorizer<'_>,
     object: &Element,
-) -> Result<Deletion, Fault> {
+) -> Result<Deletion, S3Error> {
     let version = object.text("VersionId").map(|text| parse_version("VersionId", text));
     let version = version.transpose()?;
-    let (key, wanted) = parse(object)?;
+    let (key, preconditions) = parse_entry(object)?;
     let address = Address {
         version: version.as_ref(),
-        ..gate.address(&key)
+        ..authorizer.address(&key)
     };
     // Evaluating a long policy takes time, and other requests wait for this thread.
     yield_now().await;
-    gate.require_delete(door, address, object.text("ETag")).await?;
-    wanted.delete(door, call, gate, address).await
+    authorizer.require_delete(server, address, object.text("ETag")).await?;
+    preconditions.delete(server, request, authorizer, address).await
 }
 
-fn parse(object: &Element) -> Result<(ObjectKey, Wanted), Fault> {
+fn parse_entry(object: &Element) -> Result<(ObjectKey, Preconditions), S3Error> {
     let name = object.text("Key").unwrap_or_default();
     let key = ObjectKey::parse(name).map_err(|_| Code::KeyTooLongError)?;
     let etag = object
@@ -204,15 +212,15 @@ fn parse(object: &Element) -> Result<(ObjectKey, Wanted), Fault> {
         if_match,
         if_none_match: None,
     };
-    let wanted = Wanted {
+    let preconditions = Preconditions {
         condition,
         size: object.integer("Size").map(i64::unsigned_abs),
         modified: object.time("LastModifiedTime").map(Timestamp::seconds),
     };
-    Ok((key, wanted))
+    Ok((key, preconditions))
 }
 
-fn report(objects: &[&Element], results: &[Result<Deletion, Fault>], quiet: bool) -> String {
+fn report(objects: &[&Element], results: &[Result<Deletion, S3Error>], quiet: bool) -> String {
     let mut writer = Writer::new("DeleteResult");
     for (object, result) in objects.iter().zip(results).filter(|_| !quiet) {
         let Ok(deletion) = result else { continue };
@@ -229,13 +237,13 @@ fn report(objects: &[&Element], results: &[Result<Deletion, Fault>], quiet: bool
         });
     }
     for (object, result) in objects.iter().zip(results) {
-        let Err(fault) = result else { continue };
+        let Err(error) = result else { continue };
         writer.group("Error", |writer| {
             writer
-                .text("Code", fault.code.name())
+                .text("Code", error.code.name())
                 .optional("Key", object.text("Key"))
                 .optional("VersionId", object.text("VersionId"))
-                .text("Message", &fault.message);
+                .text("Message", &error.message);
         });
     }
     writer.finish()

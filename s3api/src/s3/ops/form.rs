@@ -1,7 +1,7 @@
-//! PostObject: uploads by a form in a browser.
+//! PostObject: uploads from a browser form.
 //!
-//! A form says in its fields what a PutObject says in its headers, who signed it included. Once that was checked, the file
-//! goes the way of every PutObject; only the answer is one for a browser.
+//! The form's fields take the place of the headers of a PutObject, including the signature. After the form has been
+//! authenticated, it is executed as a PutObject, and the response is converted into the one that the form requests.
 
 use std::ops::RangeInclusive;
 use std::pin::Pin;
@@ -15,27 +15,27 @@ use hyper::{StatusCode, Uri};
 
 use crate::auth::Payload;
 use crate::auth::form::{authenticate, missing};
-use crate::auth::source::Arrival;
+use crate::auth::source::UnreadBody;
 use crate::body::ByteSource;
 use crate::bucket::{AccessKey, BucketName, Caller};
 use crate::error::BodyError;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::form::{FIELDS_MAX_BYTES, Fields};
 use crate::http::headers;
+use crate::http::response::S3Response;
 use crate::http::uri::{Query, Target, encode};
 use crate::http::xml::Writer;
 use crate::object::{InvalidKey, ObjectKey};
 use crate::routing::operation::{Handler, Operation, Support};
 use crate::routing::table::TABLE;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::scene::FORWARDED_SCHEME;
+use crate::s3::context::FORWARDED_SCHEME;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
-/// What a field stands for the name of the file in.
+/// The variable in a field that is replaced by the name of the uploaded file.
 const FILE_NAME: &str = "${filename}";
-/// Fields that are headers of a PutObject, besides those that begin with `x-amz-`.
+/// The fields that become headers of the PutObject, in addition to those that start with `x-amz-`.
 const HEADERS: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -48,80 +48,81 @@ const HEADERS: [&str; 7] = [
 /// Fields that belong to the signature.
 const SIGNATURE: [&str; 3] = ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     _: &'static Operation,
-    mut call: Call,
-) -> Result<Answer, Fault> {
-    if call.caller != Caller::Anonymous {
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    if request.caller != Caller::Anonymous {
         let text =
             "Only one auth mechanism allowed; sign a POST form with its fields, not with the Authorization header";
-        return Err(Fault::with(Code::InvalidArgument, text));
+        return Err(S3Error::with(Code::InvalidArgument, text));
     }
-    let bucket = call.target.bucket().cloned().ok_or(Code::InvalidURI)?;
-    let (intake, idle) = (call.body.intake.clone(), call.body.idle);
-    let form = call.body.form(&call.headers).await?;
+    let bucket = request.target.bucket().cloned().ok_or(Code::InvalidURI)?;
+    let (raw_body, idle) = (request.body.raw_body.clone(), request.body.idle);
+    let form = request.body.form(&request.headers).await?;
     let mut fields = form.fields;
     // Like S3, leave the variable as it is if the content comes from a plain field and not from a file input.
     if let Some(name) = &form.file_name {
-        name_file(&mut fields, name)?;
+        substitute_file_name(&mut fields, name)?;
     }
-    // The policy is asked about the bucket that the form was sent to.
+    // The form's policy is evaluated against the bucket that the request addresses.
     fields.insert("bucket".to_owned(), bucket.to_string());
     let key = ObjectKey::parse(fields.get("key").cloned().unwrap_or_default());
-    let key = key.map_err(|wrong| match wrong {
+    let key = key.map_err(|invalid| match invalid {
         InvalidKey::Empty if fields.contains_key("key") => {
-            Fault::argument("key", "", "User key must have a length greater than 0.")
+            S3Error::argument("key", "", "User key must have a length greater than 0.")
         }
         InvalidKey::Empty => missing("key"),
         InvalidKey::TooLong => Code::KeyTooLongError.into(),
     })?;
-    let find = async |key: AccessKey| door.store.credential(&key).await.map_err(Fault::from);
-    let signed = authenticate(&fields, &door.config.region, (door.config.clock)(), find).await?;
-    let parent = door
+    let find = async |key: AccessKey| server.store.credential(&key).await.map_err(S3Error::from);
+    let signed = authenticate(&fields, &server.config.region, (server.config.clock)(), find).await?;
+    let parent = server
         .rate_limit_parent(&signed.caller, signed.credential.as_ref())
         .await?;
-    let (rates, charged) = (&door.config.rates, parent.as_ref().unwrap_or(&signed.caller));
+    let (rates, charged) = (&server.config.rates, parent.as_ref().unwrap_or(&signed.caller));
     rates
-        .admit(charged, signed.credential.as_ref(), &call.headers, &intake)
+        .admit(charged, signed.credential.as_ref(), &request.headers, &raw_body)
         .await?;
 
-    let length = headers::text(&call.headers, CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
-    let refusal = Arc::new(OnceLock::new());
+    let length =
+        headers::text(&request.headers, CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
+    let size_error = Arc::new(OnceLock::new());
     let file = File {
         content: form.file,
         sizes: signed.sizes,
         received: 0,
-        announced: length.and_then(|length| length.checked_sub(form.around_bytes as u64)),
-        refusal: Arc::clone(&refusal),
+        declared_size: length.and_then(|length| length.checked_sub(form.overhead_bytes as u64)),
+        size_error: Arc::clone(&size_error),
     };
-    let scheme = scheme(&call.headers, intake.notes.peer.secure);
-    let location = location(scheme, &call.headers, door.config.domain.as_deref(), &bucket, &key);
-    call.headers = as_headers(&fields, &call.headers)?;
-    call.query = Query::default();
-    call.target = Target::Object(bucket.clone(), key.clone());
-    call.caller = signed.caller;
-    call.credential = signed.credential;
-    intake.notes.request(&call.target, &call.caller);
-    call.body = Arrival {
-        intake,
+    let scheme = scheme(&request.headers, raw_body.details.peer.secure);
+    let location = location(scheme, &request.headers, server.config.domain.as_deref(), &bucket, &key);
+    request.headers = as_headers(&fields, &request.headers)?;
+    request.query = Query::default();
+    request.target = Target::Object(bucket.clone(), key.clone());
+    request.caller = signed.caller;
+    request.credential = signed.credential;
+    raw_body.details.request(&request.target, &request.caller);
+    request.body = UnreadBody {
+        raw_body,
         payload: Payload::File(Mutex::new(Box::pin(file))),
         idle,
     };
     let put = TABLE
         .iter()
         .find(|row| row.support == Support::Full(Handler::PutObject));
-    let written = Box::pin(super::run(door, put.ok_or(Code::InternalError)?, call)).await;
-    let answer = written.map_err(|fault| refusal.get().cloned().unwrap_or(fault))?;
-    Ok(told(answer, &fields, &bucket, &key, location))
+    let written = Box::pin(super::run(server, put.ok_or(Code::InternalError)?, request)).await;
+    let response = written.map_err(|error| size_error.get().cloned().unwrap_or(error))?;
+    Ok(form_response(response, &fields, &bucket, &key, location))
 }
 
-/// Writes the name of the file wherever a field asks for it. The fields are held to the length that they may arrive with, before
-/// anything is written.
-fn name_file(fields: &mut Fields, name: &str) -> Result<(), Fault> {
+/// Substitutes the file name in all fields. The size limit of the fields is checked for the result before any memory is
+/// allocated for it.
+fn substitute_file_name(fields: &mut Fields, name: &str) -> Result<(), S3Error> {
     let length = |value: &String| {
-        let places = value.matches(FILE_NAME).count();
-        value.len() - places * FILE_NAME.len() + places * name.len()
+        let occurrences = value.matches(FILE_NAME).count();
+        value.len() - occurrences * FILE_NAME.len() + occurrences * name.len()
     };
     if fields.values().map(length).sum::<usize>() > FIELDS_MAX_BYTES {
         return Err(Code::MaxPostPreDataLengthExceededError.into());
@@ -132,47 +133,59 @@ fn name_file(fields: &mut Fields, name: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The headers of a PutObject that does what the form says. What the request itself says of objects does not count, for no
-/// policy covers it.
-fn as_headers(fields: &Fields, request: &HeaderMap) -> Result<HeaderMap, Fault> {
-    let kept = [HOST, REFERER, USER_AGENT, HeaderName::from_static(FORWARDED_SCHEME)].into_iter();
-    let mut headers: HeaderMap = kept
-        .filter_map(|name| Some((name.clone(), request.get(&name)?.clone())))
+/// The headers of the equivalent PutObject. Object headers of the POST request itself are ignored, because the form's
+/// policy does not cover them.
+fn as_headers(fields: &Fields, request_headers: &HeaderMap) -> Result<HeaderMap, S3Error> {
+    let retained = [HOST, REFERER, USER_AGENT, HeaderName::from_static(FORWARDED_SCHEME)].into_iter();
+    let mut headers: HeaderMap = retained
+        .filter_map(|name| Some((name.clone(), request_headers.get(&name)?.clone())))
         .collect();
     for (name, value) in fields {
         let (header, value) = match name.as_str() {
             "acl" => ("x-amz-acl", value.clone()),
-            "tagging" => ("x-amz-tagging", super::tagging::read(value.as_bytes())?.encode()),
+            "tagging" => (
+                "x-amz-tagging",
+                super::tagging::parse_document(value.as_bytes())?.encode(),
+            ),
             name if HEADERS.contains(&name) => (name, value.clone()),
             name if name.starts_with("x-amz-") && !SIGNATURE.contains(&name) => (name, value.clone()),
             _ => continue,
         };
-        let wrong = || {
-            Fault::argument(
+        let invalid = || {
+            S3Error::argument(
                 name,
                 &value,
                 "The form field contains characters that are not valid in an HTTP header.",
             )
         };
-        let header = HeaderName::try_from(header).map_err(|_| wrong())?;
-        headers.insert(header, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| wrong())?);
+        let header = HeaderName::try_from(header).map_err(|_| invalid())?;
+        headers.insert(
+            header,
+            HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?,
+        );
     }
     Ok(headers)
 }
 
-/// How the client speaks to this server, or to the proxy in front of it.
-fn scheme(request: &HeaderMap, is_secure: bool) -> &'static str {
+/// The scheme that the client used to reach this server or its reverse proxy.
+fn scheme(request_headers: &HeaderMap, is_secure: bool) -> &'static str {
     let is_https = |scheme: &HeaderValue| scheme.as_bytes().eq_ignore_ascii_case(b"https");
-    match is_secure || request.get("x-forwarded-proto").is_some_and(is_https) {
+    match is_secure || request_headers.get("x-forwarded-proto").is_some_and(is_https) {
         true => "https",
         false => "http",
     }
 }
 
-/// Where the object can be read, as the client called this server.
-fn location(scheme: &str, request: &HeaderMap, domain: Option<&str>, bucket: &BucketName, key: &ObjectKey) -> String {
+/// The URL of the object, with the host name that the client used.
+fn location(
+    scheme: &str,
+    request_headers: &HeaderMap,
+    domain: Option<&str>,
+    bucket: &BucketName,
+    key: &ObjectKey,
+) -> String {
     let key = encode(key.as_str().as_bytes(), b"/");
-    let Some(host) = request.get(HOST).and_then(|host| host.to_str().ok()) else {
+    let Some(host) = request_headers.get(HOST).and_then(|host| host.to_str().ok()) else {
         return format!("/{bucket}/{key}");
     };
     match Target::parse("/", host, domain) {
@@ -181,8 +194,14 @@ fn location(scheme: &str, request: &HeaderMap, domain: Option<&str>, bucket: &Bu
     }
 }
 
-/// What the form wants its sender to see.
-fn told(put: Answer, fields: &Fields, bucket: &BucketName, key: &ObjectKey, location: String) -> Answer {
+/// Converts the PutObject response into the redirect or the status that the form requests.
+fn form_response(
+    put: S3Response,
+    fields: &Fields,
+    bucket: &BucketName,
+    key: &ObjectKey,
+    location: String,
+) -> S3Response {
     let etag = put
         .headers
         .get(ETAG)
@@ -190,11 +209,11 @@ fn told(put: Answer, fields: &Fields, bucket: &BucketName, key: &ObjectKey, loca
         .unwrap_or_default()
         .to_owned();
     let redirect = fields.get("success_action_redirect").or(fields.get("redirect"));
-    if let Some(page) = redirect.and_then(|page| with_result(page, bucket, key, &etag)) {
+    if let Some(page) = redirect.and_then(|page| redirect_url(page, bucket, key, &etag)) {
         let status = StatusCode::SEE_OTHER;
-        return Answer { status, ..put }.header(LOCATION, page);
+        return S3Response { status, ..put }.header(LOCATION, page);
     }
-    let answer = match fields.get("success_action_status").map(String::as_str) {
+    let response = match fields.get("success_action_status").map(String::as_str) {
         Some("200") => put,
         Some("201") => {
             let mut writer = Writer::without_namespace("PostResponse");
@@ -204,57 +223,58 @@ fn told(put: Answer, fields: &Fields, bucket: &BucketName, key: &ObjectKey, loca
                 .text("Key", key.as_str())
                 .text("ETag", &etag);
             let mut headers = put.headers;
-            let answer = Answer::xml(writer.finish());
-            headers.extend(answer.headers);
-            Answer {
+            let response = S3Response::xml(writer.finish());
+            headers.extend(response.headers);
+            S3Response {
                 status: StatusCode::CREATED,
                 headers,
-                content: answer.content,
+                content: response.content,
             }
         }
-        _ => Answer {
+        _ => S3Response {
             status: StatusCode::NO_CONTENT,
             ..put
         },
     };
-    answer.header(LOCATION, location)
+    response.header(LOCATION, location)
 }
 
-/// The address of a page, which is told what was stored. What is no address of a page counts as not given.
-fn with_result(page: &str, bucket: &BucketName, key: &ObjectKey, etag: &str) -> Option<String> {
+/// Appends the bucket, key and ETag to a redirect URL. Returns `None`, so that the field is ignored, unless it is an
+/// absolute HTTP or HTTPS URL.
+fn redirect_url(page: &str, bucket: &BucketName, key: &ObjectKey, etag: &str) -> Option<String> {
     let address: Uri = page.parse().ok()?;
     address
         .host()
         .filter(|_| ["http", "https"].contains(&address.scheme_str().unwrap_or_default()))?;
-    let coded = |text: &str| encode(text.as_bytes(), b"");
-    let (page, place) = page
+    let encoded = |text: &str| encode(text.as_bytes(), b"");
+    let (page, fragment) = page
         .split_once('#')
-        .map_or((page, None), |(page, place)| (page, Some(place)));
+        .map_or((page, None), |(page, fragment)| (page, Some(fragment)));
     let separator = if address.query().is_some() { '&' } else { '?' };
-    let result = format!("bucket={bucket}&key={}&etag={}", coded(key.as_str()), coded(etag));
-    let place = place.map_or_else(String::new, |place| format!("#{place}"));
-    Some(format!("{page}{separator}{result}{place}"))
+    let result = format!("bucket={bucket}&key={}&etag={}", encoded(key.as_str()), encoded(etag));
+    let fragment = fragment.map_or_else(String::new, |fragment| format!("#{fragment}"));
+    Some(format!("{page}{separator}{result}{fragment}"))
 }
 
-/// The file of a form, which ends with an error as soon as it has another size than it may.
+/// The file in a form. The stream fails as soon as its size is known to be outside the range that the policy allows.
 struct File {
     content: ByteSource,
     sizes: RangeInclusive<u64>,
     received: u64,
-    /// How long it is, if nothing follows it in the form.
-    announced: Option<u64>,
-    /// What the client is told in place of the error.
-    refusal: Arc<OnceLock<Fault>>,
+    /// The file's size, assuming that no field follows it in the form.
+    declared_size: Option<u64>,
+    /// The S3 error to return instead of the generic body error.
+    size_error: Arc<OnceLock<S3Error>>,
 }
 
 impl File {
-    fn refuse(&self, code: Code, limit: (&'static str, u64)) -> BodyError {
-        let size = self.announced.unwrap_or(self.received).to_string();
-        let fault = Fault::new(code)
+    fn reject(&self, code: Code, limit: (&'static str, u64)) -> BodyError {
+        let size = self.declared_size.unwrap_or(self.received).to_string();
+        let error = S3Error::new(code)
             .field("ProposedSize", size)
             .field(limit.0, limit.1.to_string());
-        // There is one refusal at most, as the body ends with it.
-        let _ = self.refusal.set(fault);
+        // The body ends with its first error, so this is set at most once.
+        let _ = self.size_error.set(error);
         BodyError::TooLarge
     }
 }
@@ -263,17 +283,15 @@ impl Stream for File {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let piece = ready!(self.content.as_mut().poll_next(cx));
-        let (least, most) = (*self.sizes.start(), *self.sizes.end());
-        self.received += piece
+        let chunk = ready!(self.content.as_mut().poll_next(cx));
+        let (min, max) = (*self.sizes.start(), *self.sizes.end());
+        self.received += chunk
             .as_ref()
-            .map_or(0, |piece| piece.as_ref().map_or(0, |piece| piece.len() as u64));
-        Poll::Ready(match piece {
-            Some(Ok(_)) if self.received > most => {
-                Some(Err(self.refuse(Code::EntityTooLarge, ("MaxSizeAllowed", most))))
-            }
-            None if self.received < least => Some(Err(self.refuse(Code::EntityTooSmall, ("MinSizeAllowed", least)))),
-            piece => piece,
+            .map_or(0, |chunk| chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
+        Poll::Ready(match chunk {
+            Some(Ok(_)) if self.received > max => Some(Err(self.reject(Code::EntityTooLarge, ("MaxSizeAllowed", max)))),
+            None if self.received < min => Some(Err(self.reject(Code::EntityTooSmall, ("MinSizeAllowed", min)))),
+            chunk => chunk,
         })
     }
 }

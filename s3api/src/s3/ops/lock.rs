@@ -5,8 +5,8 @@ use hyper::header::{HeaderMap, HeaderName};
 
 use super::read::now;
 use crate::bucket::{Action, BucketInfo, Caller};
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::xml::schema::{choice, group, iso_time, opaque};
 use crate::http::xml::{self, Schema, Writer};
 use crate::http::{clock, headers};
@@ -14,9 +14,9 @@ use crate::object::lock::{Bypass, LEGAL_HOLD, Lock, LockChange, MODE, Mode, RETA
 use crate::object::{Metadata, ObjectInfo, ObjectKey, Timestamp};
 use crate::routing::headers::BYPASS_GOVERNANCE;
 use crate::s3::address::Address;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 use crate::store::versions::no_object_lock;
 
@@ -31,68 +31,83 @@ const RETENTION: Schema = group(
 );
 const HOLD: Schema = group("LegalHold", &[choice("Status", &["ON", "OFF"]).required()]);
 
-pub(super) async fn get_retention<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let retention = read(door, &call).await?.retention;
+pub(super) async fn get_retention<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let retention = read(server, &request).await?.retention;
     let Retention { mode, until } = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut writer = Writer::new("Retention");
     writer
         .text("Mode", mode.name())
         .text("RetainUntilDate", clock::iso_ms(until));
-    Ok(Answer::xml(writer.finish()))
+    Ok(S3Response::xml(writer.finish()))
 }
 
-pub(super) async fn get_legal_hold<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let is_held = read(door, &call).await?.legal_hold;
+pub(super) async fn get_legal_hold<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let is_held = read(server, &request).await?.legal_hold;
     let mut writer = Writer::new("LegalHold");
     writer.text("Status", hold_status(is_held));
-    Ok(Answer::xml(writer.finish()))
+    Ok(S3Response::xml(writer.finish()))
 }
 
-async fn read<S: ObjectStore>(door: &Door<S>, call: &Call) -> Result<Lock, Fault> {
-    let (gate, key) = (call.gate(door).await?, call.object()?);
-    gate.admit(door, Action::Read).await?;
-    require_object_lock(&gate)?;
-    let found = gate.address(&key).head(&door.store).await;
+async fn read<S: ObjectStore>(server: &ServerState<S>, request: &S3Request) -> Result<Lock, S3Error> {
+    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    authorizer.authorize(server, Action::Read).await?;
+    require_object_lock(&authorizer)?;
+    let found = authorizer.address(&key).head(&server.store).await;
     Ok(Lock::of(
-        &found.map_err(|error| gate.about_subresource(error, &key))?.metadata,
+        &found
+            .map_err(|error| authorizer.subresource_error(error, &key))?
+            .metadata,
     ))
 }
 
 /// PutObjectRetention and PutObjectLegalHold.
-pub(super) async fn put<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Result<Answer, Fault> {
-    let body = call.take_body();
-    let (gate, key) = (call.gate(door).await?, call.object()?);
-    let operation = call.scene.operation.name;
-    let needs_document = gate.rules().policy_needs(Some(operation), |needs| needs.request_lock);
+pub(super) async fn put<S: ObjectStore>(
+    server: &ServerState<S>,
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let body = request.take_body();
+    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    let operation = request.context.operation.name;
+    let needs_document = authorizer
+        .rules()
+        .policy_needs(Some(operation), |needs| needs.request_lock);
     if !needs_document {
-        gate.admit(door, Action::Write).await?;
+        authorizer.authorize(server, Action::Write).await?;
     }
-    let document = body.document(&call.headers, door.config.xml_max_bytes).await?;
+    let document = body.document(&request.headers, server.config.xml_max_bytes).await?;
     let mut change = match operation {
-        "PutObjectRetention" => LockChange::Retention(parse_retention(&document, now(door))?, Bypass::None),
+        "PutObjectRetention" => LockChange::Retention(parse_retention(&document, now(server))?, Bypass::None),
         _ => LockChange::LegalHold(xml::read(&document, &HOLD)?.text("Status") == Some("ON")),
     };
-    call.scene.set_new_lock(as_headers(change));
+    request.context.set_new_lock(as_headers(change));
     if needs_document {
-        gate.admit(door, Action::Write).await?;
+        authorizer.authorize(server, Action::Write).await?;
     }
-    require_object_lock(&gate)?;
+    require_object_lock(&authorizer)?;
     if let LockChange::Retention(_, granted) = &mut change {
-        *granted = bypass(door, &call, &gate, gate.address(&key)).await?;
+        *granted = bypass(server, &request, &authorizer, authorizer.address(&key)).await?;
     }
-    let origin = call.origin()?;
-    let changed = door
+    let origin = request.origin()?;
+    let changed = server
         .store
-        .change_lock(&origin, &gate.bucket, &key, gate.version.as_ref(), change);
-    changed.await.map_err(|error| gate.about_subresource(error, &key))?;
-    Ok(Answer::empty(StatusCode::OK))
+        .change_lock(&origin, &authorizer.bucket, &key, authorizer.version.as_ref(), change);
+    changed
+        .await
+        .map_err(|error| authorizer.subresource_error(error, &key))?;
+    Ok(S3Response::empty(StatusCode::OK))
 }
 
 /// An empty document removes the retention.
-fn parse_retention(document: &[u8], now: Timestamp) -> Result<Option<Retention>, Fault> {
+fn parse_retention(document: &[u8], now: Timestamp) -> Result<Option<Retention>, S3Error> {
     let retention = xml::read(document, &RETENTION)?;
     if retention.text("EventHold") == Some("ON") || retention.has("EventHoldDuration") {
-        return Err(Fault::not_implemented("An event hold"));
+        return Err(S3Error::not_implemented("An event hold"));
     }
     match (
         retention.text("Mode").and_then(Mode::parse),
@@ -107,9 +122,9 @@ fn parse_retention(document: &[u8], now: Timestamp) -> Result<Option<Retention>,
     }
 }
 
-fn future_retention(mode: Mode, until: Timestamp, now: Timestamp, argument: &str) -> Result<Retention, Fault> {
+fn future_retention(mode: Mode, until: Timestamp, now: Timestamp, argument: &str) -> Result<Retention, S3Error> {
     if until <= now {
-        return Err(Fault::argument(
+        return Err(S3Error::argument(
             argument,
             &clock::iso_ms(until),
             "The retain until date must be in the future!",
@@ -133,8 +148,9 @@ fn hold_status(is_held: bool) -> &'static str {
     if is_held { "ON" } else { "OFF" }
 }
 
-fn require_object_lock(gate: &Gate<'_>) -> Result<(), Fault> {
-    gate.settings
+fn require_object_lock(authorizer: &Authorizer<'_>) -> Result<(), S3Error> {
+    authorizer
+        .settings
         .object_lock()
         .map(drop)
         .ok_or_else(|| no_object_lock().into())
@@ -142,42 +158,42 @@ fn require_object_lock(gate: &Gate<'_>) -> Result<(), Fault> {
 
 /// Adds the lock that the headers of a write request to its metadata, if the caller may set that lock.
 pub(super) async fn apply_headers<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
+    server: &ServerState<S>,
+    request: &S3Request,
     bucket: &BucketInfo,
     metadata: &mut Metadata,
-) -> Result<(), Fault> {
-    let lock = parse_headers(&call.headers, now(door))?;
+) -> Result<(), S3Error> {
+    let lock = parse_headers(&request.headers, now(server))?;
     if lock.is_none() {
         return Ok(());
     }
-    let gate = Gate::again(call, bucket);
+    let authorizer = Authorizer::for_authorized(request, bucket);
     for (is_requested, action) in [
         (lock.retention.is_some(), "PutObjectRetention"),
         (lock.legal_hold, "PutObjectLegalHold"),
     ] {
         if is_requested {
             // Boxed so that it does not enlarge the future of every write.
-            Box::pin(gate.require(door, action, Action::Write, call.target.key())).await?;
+            Box::pin(authorizer.require(server, action, Action::Write, request.target.key())).await?;
         }
     }
-    if call.caller == Caller::Anonymous {
-        return Err(Fault::with(
+    if request.caller == Caller::Anonymous {
+        return Err(S3Error::with(
             Code::InvalidArgument,
             "Requests with Object Lock parameters must be signed.",
         ));
     }
-    require_object_lock(&gate)?;
+    require_object_lock(&authorizer)?;
     lock.put(metadata);
     Ok(())
 }
 
-fn parse_headers(request: &HeaderMap, now: Timestamp) -> Result<Lock, Fault> {
-    let legal_hold = match headers::text(request, LEGAL_HOLD)? {
+fn parse_headers(request_headers: &HeaderMap, now: Timestamp) -> Result<Lock, S3Error> {
+    let legal_hold = match headers::text(request_headers, LEGAL_HOLD)? {
         None | Some("OFF") => false,
         Some("ON") => true,
         Some(other) => {
-            return Err(Fault::argument(
+            return Err(S3Error::argument(
                 LEGAL_HOLD,
                 other,
                 "Legal Hold must be either of 'ON' or 'OFF'",
@@ -186,16 +202,19 @@ fn parse_headers(request: &HeaderMap, now: Timestamp) -> Result<Lock, Fault> {
     };
     let unpaired = |missing| {
         let text = format!("{RETAIN_UNTIL} and {MODE} must both be supplied");
-        Fault::with(Code::InvalidArgument, text).field("ArgumentName", missing)
+        S3Error::with(Code::InvalidArgument, text).field("ArgumentName", missing)
     };
-    let retention = match (headers::text(request, MODE)?, headers::text(request, RETAIN_UNTIL)?) {
+    let retention = match (
+        headers::text(request_headers, MODE)?,
+        headers::text(request_headers, RETAIN_UNTIL)?,
+    ) {
         (None, None) => None,
         (Some(_), None) => return Err(unpaired(RETAIN_UNTIL)),
         (None, Some(_)) => return Err(unpaired(MODE)),
         (Some(mode), Some(date)) => {
-            let unknown = || Fault::argument(MODE, mode, "The mode must be GOVERNANCE or COMPLIANCE.");
+            let unknown = || S3Error::argument(MODE, mode, "The mode must be GOVERNANCE or COMPLIANCE.");
             let malformed = || {
-                Fault::argument(
+                S3Error::argument(
                     RETAIN_UNTIL,
                     date,
                     "The retain until date must be provided in ISO 8601 format",
@@ -210,32 +229,38 @@ fn parse_headers(request: &HeaderMap, now: Timestamp) -> Result<Lock, Fault> {
 }
 
 /// Adds the parts of a version's lock that the caller may read to a response.
-pub(super) fn with_lock(mut answer: Answer, gate: &Gate<'_>, key: &ObjectKey, info: &ObjectInfo) -> Answer {
+pub(super) fn with_lock(
+    mut response: S3Response,
+    authorizer: &Authorizer<'_>,
+    key: &ObjectKey,
+    info: &ObjectInfo,
+) -> S3Response {
     let lock = Lock::of(&info.metadata);
     if let Some(Retention { mode, until }) = lock.retention
-        && gate.may_read("GetObjectRetention", key, info)
+        && authorizer.may_read("GetObjectRetention", key, info)
     {
-        answer = answer
+        response = response
             .header(HeaderName::from_static(MODE), mode.name())
             .header(HeaderName::from_static(RETAIN_UNTIL), clock::iso_ms(until));
     }
-    if lock.legal_hold && gate.may_read("GetObjectLegalHold", key, info) {
-        answer = answer.header(HeaderName::from_static(LEGAL_HOLD), hold_status(true));
+    if lock.legal_hold && authorizer.may_read("GetObjectLegalHold", key, info) {
+        response = response.header(HeaderName::from_static(LEGAL_HOLD), hold_status(true));
     }
-    answer
+    response
 }
 
 /// The retention that a request overrides. Without the permission the header has no effect, so the request fails only if a
 /// retention is in its way.
 pub(super) async fn bypass<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
-    gate: &Gate<'_>,
+    server: &ServerState<S>,
+    request: &S3Request,
+    authorizer: &Authorizer<'_>,
     object: Address<'_>,
-) -> Result<Bypass, Fault> {
+) -> Result<Bypass, S3Error> {
     let is_requested =
-        headers::text(&call.headers, BYPASS_GOVERNANCE)?.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let is_granted =
-        is_requested && gate.settings.object_lock().is_some() && Box::pin(gate.may_bypass(door, object)).await?;
+        headers::text(&request.headers, BYPASS_GOVERNANCE)?.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_granted = is_requested
+        && authorizer.settings.object_lock().is_some()
+        && Box::pin(authorizer.may_bypass(server, object)).await?;
     Ok(if is_granted { Bypass::Governance } else { Bypass::None })
 }

@@ -1,4 +1,4 @@
-//! The headers in which clients say something about an object, and get it back.
+//! Conversion between object metadata and the headers of requests and responses.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use hyper::header::{
 
 use super::{acl, tagging};
 use crate::auth::chunked;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::headers::text;
 use crate::object::{Metadata, STANDARD, STORAGE_CLASSES, USER_METADATA_MAX_BYTES};
 
 const USER_PREFIX: &str = "x-amz-meta-";
 
-/// What the client says about the object.
-pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, Fault> {
+/// Parses the metadata of a new object from the request headers.
+pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let field = |name: &str| text(headers, name).map(|text| text.map(str::to_owned));
     let user = user_metadata(headers)?;
     let redirect = field("x-amz-website-redirect-location")?;
@@ -25,7 +25,7 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, Fault> {
         .is_some_and(|to| !["/", "http://", "https://"].iter().any(|start| to.starts_with(start)))
     {
         let text = "The website redirect location must have a prefix of 'http://' or 'https://' or '/'.";
-        return Err(Fault::with(Code::InvalidRequest, text));
+        return Err(S3Error::with(Code::InvalidRequest, text));
     }
     Ok(Metadata {
         content_type: field("content-type")?,
@@ -37,41 +37,41 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, Fault> {
         website_redirect_location: redirect,
         storage_class: storage_class(headers)?,
         user,
-        beside: beside(headers)?,
+        beside: parse_acl_and_tags(headers)?,
     })
 }
 
-/// What is kept beside the object: its access control list and its tags.
-fn beside(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault> {
-    let mut kept = acl::kept(headers)?;
-    kept.append(&mut tagging::kept(headers)?);
-    Ok(kept)
+/// The ACL and the tags of a new object, as entries of [`Metadata::beside`].
+fn parse_acl_and_tags(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
+    let mut stored = acl::metadata_entry(headers)?;
+    stored.append(&mut tagging::metadata_entry(headers)?);
+    Ok(stored)
 }
 
-/// The storage class that the object shall have; an empty header names none.
-fn storage_class(headers: &HeaderMap) -> Result<Option<String>, Fault> {
+/// The requested storage class; `None` for `STANDARD`, or if the header is absent or empty.
+fn storage_class(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
     match text(headers, "x-amz-storage-class")? {
         None | Some(STANDARD) => Ok(None),
         Some(class) if STORAGE_CLASSES.contains(&class) => Ok(Some(class.to_owned())),
-        Some(class) => Err(Fault::new(Code::InvalidStorageClass).field("StorageClassRequested", class)),
+        Some(class) => Err(S3Error::new(Code::InvalidStorageClass).field("StorageClassRequested", class)),
     }
 }
 
-/// The coding of the object; `aws-chunked` is a coding of the transfer and stays out.
-fn content_encoding(headers: &HeaderMap) -> Result<Option<String>, Fault> {
+/// The object's `Content-Encoding`, without `aws-chunked`, which applies only to the transfer.
+fn content_encoding(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
     let values = headers.get_all("content-encoding").iter();
     let values = values.map(|value| std::str::from_utf8(value.as_bytes()));
     let values: Vec<&str> = values
         .collect::<Result<_, _>>()
-        .map_err(|_| Fault::with(Code::InvalidArgument, "The Content-Encoding header is not valid UTF-8."))?;
+        .map_err(|_| S3Error::with(Code::InvalidArgument, "The Content-Encoding header is not valid UTF-8."))?;
     let codings = values.iter().flat_map(|codings| codings.split(','));
-    let kept: Vec<&str> = codings
+    let stored: Vec<&str> = codings
         .filter(|coding| !coding.trim().is_empty() && !chunked::is_coding(coding.trim()))
         .collect();
-    Ok((!kept.is_empty()).then(|| kept.join(",").trim().to_owned()))
+    Ok((!stored.is_empty()).then(|| stored.join(",").trim().to_owned()))
 }
 
-fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault> {
+fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let mut user = BTreeMap::new();
     for name in headers.keys() {
         let Some(short) = name
@@ -86,7 +86,7 @@ fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault>
             .iter()
             .map(|value| std::str::from_utf8(value.as_bytes()));
         let values: Vec<&str> = values.collect::<Result<_, _>>().map_err(|_| {
-            Fault::with(
+            S3Error::with(
                 Code::InvalidArgument,
                 format!("The metadata header {name} is not valid UTF-8."),
             )
@@ -96,14 +96,14 @@ fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault>
     let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
     if size > USER_METADATA_MAX_BYTES {
         let limit = USER_METADATA_MAX_BYTES.to_string();
-        return Err(Fault::new(Code::MetadataTooLarge)
+        return Err(S3Error::new(Code::MetadataTooLarge)
             .field("Size", size.to_string())
             .field("MaxSizeAllowed", limit));
     }
     Ok(user)
 }
 
-/// The headers that give metadata back.
+/// The response headers that return an object's metadata.
 pub(crate) fn to_headers(metadata: &Metadata) -> impl Iterator<Item = (HeaderName, &str)> {
     const REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
     const STORAGE_CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
@@ -136,11 +136,12 @@ mod tests {
     use proptest::prelude::{prop_assert_eq, proptest};
 
     proptest! {
-        /// Clients read an object and write it elsewhere, with what they were told of it. An empty header would say nothing.
+        /// Clients copy an object by sending its response headers in a new PUT. Empty values are excluded, because they
+        /// count as absent.
         #[test]
-        fn metadata_that_is_given_back_is_read_as_the_same(text in "[\\t\\P{Cc}]{1,20}", name in "[a-z][a-z0-9-]{0,9}") {
+        fn metadata_round_trips_through_response_headers(text in "[\\t\\P{Cc}]{1,20}", name in "[a-z][a-z0-9-]{0,9}") {
             let some = || Some(text.clone());
-            let kept = Metadata {
+            let stored = Metadata {
                 content_type: some(),
                 cache_control: some(),
                 content_disposition: some(),
@@ -152,35 +153,35 @@ mod tests {
                 user: [(name, text.clone())].into(),
                 beside: Default::default(),
             };
-            let given = to_headers(&kept);
-            let given = given.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
-            let given = given.collect();
-            prop_assert_eq!(parse(&given).ok(), Some(kept));
+            let sent = to_headers(&stored);
+            let sent = sent.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
+            let sent = sent.collect();
+            prop_assert_eq!(parse(&sent).ok(), Some(stored));
         }
     }
 
     #[test]
-    fn metadata_is_kept_and_limited() {
-        let given = headers(&[
+    fn metadata_is_parsed_and_its_size_is_limited() {
+        let sent = headers(&[
             ("content-encoding", "aws-chunked,gzip"),
             ("x-amz-meta-a", "gr\u{fc}n"),
             ("x-amz-meta-b", "1"),
             ("x-amz-meta-b", "2"),
         ]);
-        let metadata = parse(&given).unwrap();
+        let metadata = parse(&sent).unwrap();
         assert_eq!(metadata.content_encoding.as_deref(), Some("gzip"));
         assert_eq!(metadata.user["a"], "gr\u{fc}n");
         assert_eq!(metadata.user["b"], "1,2");
         let big = "x".repeat(2048);
-        let fault = user_metadata(&headers(&[("x-amz-meta-c", &big)])).unwrap_err();
-        assert_eq!(fault.code, Code::MetadataTooLarge);
+        let error = user_metadata(&headers(&[("x-amz-meta-c", &big)])).unwrap_err();
+        assert_eq!(error.code, Code::MetadataTooLarge);
     }
 
     #[test]
-    fn storage_classes_are_those_of_s3() {
+    fn only_s3_storage_classes_are_accepted() {
         let class = |text| {
-            let given = parse(&headers(&[("x-amz-storage-class", text)]));
-            given.map(|given| given.storage_class).map_err(|fault| fault.code)
+            let sent = parse(&headers(&[("x-amz-storage-class", text)]));
+            sent.map(|sent| sent.storage_class).map_err(|error| error.code)
         };
         assert_eq!(class("STANDARD_IA"), Ok(Some("STANDARD_IA".to_owned())));
         assert_eq!(class("STANDARD"), Ok(None));

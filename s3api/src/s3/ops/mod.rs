@@ -1,4 +1,5 @@
-//! The operations: each parses what is left, calls the store and shapes the answer.
+//! The handlers of the S3 operations. Each parses its parameters, authorises the request, calls the store and builds
+//! the response.
 
 pub(crate) mod acl;
 pub(super) mod annotations;
@@ -21,45 +22,46 @@ pub(crate) mod tagging;
 use futures_util::future::{BoxFuture, ready};
 use hyper::header::USER_AGENT;
 
-use super::call::Call;
 use super::consistency;
-use super::door::Door;
+use super::request::S3Request;
+use super::server::ServerState;
 use crate::bucket::{Action, Caller};
 use crate::encryption::CUSTOMER_KEY_MD5;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::xml::escape;
 use crate::routing::operation::{Handler, Operation, Scope, Support};
 use crate::store::ObjectStore;
 
-pub(crate) use multipart::completion::named_parts;
+pub(crate) use multipart::completion::parse_parts;
 
-/// Runs an operation, if it does what the request asks for.
+/// Runs an operation, unless the request uses a feature that it does not support.
 pub(crate) async fn run<S: ObjectStore>(
-    door: &Door<S>,
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    let program = call.headers.get(USER_AGENT).cloned();
-    // Strangers may ask for anything; what they want is no news to the operator. Who sends a form is not known yet.
-    let counts = call.caller != Caller::Anonymous || operation.is_form();
-    let key_md5 = call.headers.get(CUSTOMER_KEY_MD5).cloned();
-    let mut result = match operation.check(&call.query, &call.headers) {
-        Ok(()) if matches!(operation.method, "GET" | "HEAD") => perform(door, operation, call).await,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let user_agent = request.headers.get(USER_AGENT).cloned();
+    // Unsupported anonymous requests are not logged, because anyone can send them. A form is not authenticated yet, so
+    // it is logged.
+    let should_log = request.caller != Caller::Anonymous || operation.is_form();
+    let key_md5 = request.headers.get(CUSTOMER_KEY_MD5).cloned();
+    let mut result = match operation.check(&request.query, &request.headers) {
+        Ok(()) if matches!(operation.method, "GET" | "HEAD") => perform(server, operation, request).await,
         Ok(()) => {
-            let notes = call.body.intake.notes.clone();
-            consistency::with_token(perform(door, operation, call), notes).await
+            let details = request.body.raw_body.details.clone();
+            consistency::with_token(perform(server, operation, request), details).await
         }
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     };
-    if let (Ok(answer), Some(md5)) = (&mut result, key_md5) {
-        settings::encryption::echo_key_md5(answer, md5);
+    if let (Ok(response), Some(md5)) = (&mut result, key_md5) {
+        settings::encryption::echo_key_md5(response, md5);
     }
-    if let Err(fault) = &result
-        && fault.code == Code::NotImplemented
-        && counts
+    if let Err(error) = &result
+        && error.code == Code::NotImplemented
+        && should_log
     {
-        door.refusals.log(&fault.message, program.as_ref());
+        server.unsupported_log.log(&error.message, user_agent.as_ref());
     }
     result
 }
@@ -70,62 +72,62 @@ pub(crate) async fn run<S: ObjectStore>(
 /// generate it again for every caller.
 #[inline(never)]
 fn perform<'a, S: ObjectStore>(
-    door: &'a Door<S>,
+    server: &'a ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> BoxFuture<'a, Result<Answer, Fault>> {
+    request: S3Request,
+) -> BoxFuture<'a, Result<S3Response, S3Error>> {
     let handler = match operation.support {
-        Support::Refused => return Box::pin(ready(Err(Fault::not_implemented(operation.name)))),
-        Support::Fixed => return Box::pin(settings::fixed::answer(door, operation, call)),
-        Support::AsIs => return Box::pin(settings::as_is::answer(door, operation, call)),
+        Support::Refused => return Box::pin(ready(Err(S3Error::not_implemented(operation.name)))),
+        Support::Fixed => return Box::pin(settings::fixed::handle(server, operation, request)),
+        Support::AsIs => return Box::pin(settings::no_op::handle(server, operation, request)),
         Support::Full(handler) => handler,
     };
     match handler {
-        Handler::ListBuckets => Box::pin(bucket::list(door, call)),
-        Handler::CreateBucket => Box::pin(bucket::create(door, call)),
-        Handler::HeadBucket => Box::pin(bucket::head(door, call)),
-        Handler::DeleteBucket => Box::pin(bucket::delete(door, call)),
-        Handler::GetBucketLocation => Box::pin(bucket::location(door, call)),
-        Handler::ListObjects => Box::pin(list::version_1(door, call)),
-        Handler::ListObjectsV2 => Box::pin(list::version_2(door, call)),
-        Handler::ListObjectVersions => Box::pin(list::versions(door, call)),
-        Handler::GetObject => Box::pin(read::get(door, call)),
-        Handler::HeadObject => Box::pin(read::head(door, call)),
-        Handler::GetObjectAttributes => Box::pin(attributes::get(door, call)),
-        Handler::PutObject => Box::pin(put::put(door, call)),
-        Handler::CopyObject => Box::pin(copy::object(door, call)),
-        Handler::DeleteObject => Box::pin(delete::one(door, call)),
-        Handler::DeleteObjects => Box::pin(delete::many(door, call)),
-        Handler::CreateMultipartUpload => Box::pin(multipart::create(door, call)),
-        Handler::UploadPart => Box::pin(multipart::part(door, call)),
-        Handler::UploadPartCopy => Box::pin(copy::part(door, call)),
-        Handler::CompleteMultipartUpload => Box::pin(multipart::complete(door, call)),
-        Handler::AbortMultipartUpload => Box::pin(multipart::abort(door, call)),
-        Handler::ListParts => Box::pin(multipart::uploads::parts(door, call)),
-        Handler::ListMultipartUploads => Box::pin(multipart::uploads::list(door, call)),
-        Handler::BucketPolicy => Box::pin(settings::policy::answer(door, operation, call)),
-        Handler::PublicAccessBlock => Box::pin(settings::public_access::answer(door, operation, call)),
-        Handler::OwnershipControls => Box::pin(settings::ownership::answer(door, operation, call)),
-        Handler::Acl => Box::pin(acl::answer(door, operation, call)),
-        Handler::BucketCors => Box::pin(settings::cors::answer(door, operation, call)),
-        Handler::BucketWebsite => Box::pin(settings::website::answer(door, operation, call)),
-        Handler::Annotations => Box::pin(annotations::answer(door, operation, call)),
-        Handler::Tagging => Box::pin(tagging::answer(door, operation, call)),
-        Handler::BucketEncryption => Box::pin(settings::encryption::answer(door, operation, call)),
-        Handler::Lifecycle => Box::pin(settings::lifecycle::answer(door, operation, call)),
-        Handler::Notification => Box::pin(settings::notification::answer(door, operation, call)),
-        Handler::GetBucketVersioning => Box::pin(settings::versioning::get_versioning(door, call)),
-        Handler::PutBucketVersioning => Box::pin(settings::versioning::put_versioning(door, call)),
-        Handler::GetObjectLockConfiguration => Box::pin(settings::versioning::get_object_lock(door, call)),
-        Handler::PutObjectLockConfiguration => Box::pin(settings::versioning::put_object_lock(door, call)),
-        Handler::GetObjectRetention => Box::pin(lock::get_retention(door, call)),
-        Handler::GetObjectLegalHold => Box::pin(lock::get_legal_hold(door, call)),
-        Handler::PutObjectLock => Box::pin(lock::put(door, call)),
-        Handler::PostObject => Box::pin(form::answer(door, operation, call)),
+        Handler::ListBuckets => Box::pin(bucket::list(server, request)),
+        Handler::CreateBucket => Box::pin(bucket::create(server, request)),
+        Handler::HeadBucket => Box::pin(bucket::head(server, request)),
+        Handler::DeleteBucket => Box::pin(bucket::delete(server, request)),
+        Handler::GetBucketLocation => Box::pin(bucket::location(server, request)),
+        Handler::ListObjects => Box::pin(list::version_1(server, request)),
+        Handler::ListObjectsV2 => Box::pin(list::version_2(server, request)),
+        Handler::ListObjectVersions => Box::pin(list::versions(server, request)),
+        Handler::GetObject => Box::pin(read::get(server, request)),
+        Handler::HeadObject => Box::pin(read::head(server, request)),
+        Handler::GetObjectAttributes => Box::pin(attributes::get(server, request)),
+        Handler::PutObject => Box::pin(put::put(server, request)),
+        Handler::CopyObject => Box::pin(copy::object(server, request)),
+        Handler::DeleteObject => Box::pin(delete::delete_object(server, request)),
+        Handler::DeleteObjects => Box::pin(delete::delete_objects(server, request)),
+        Handler::CreateMultipartUpload => Box::pin(multipart::create(server, request)),
+        Handler::UploadPart => Box::pin(multipart::part(server, request)),
+        Handler::UploadPartCopy => Box::pin(copy::part(server, request)),
+        Handler::CompleteMultipartUpload => Box::pin(multipart::complete(server, request)),
+        Handler::AbortMultipartUpload => Box::pin(multipart::abort(server, request)),
+        Handler::ListParts => Box::pin(multipart::uploads::parts(server, request)),
+        Handler::ListMultipartUploads => Box::pin(multipart::uploads::list(server, request)),
+        Handler::BucketPolicy => Box::pin(settings::policy::handle(server, operation, request)),
+        Handler::PublicAccessBlock => Box::pin(settings::public_access::handle(server, operation, request)),
+        Handler::OwnershipControls => Box::pin(settings::ownership::handle(server, operation, request)),
+        Handler::Acl => Box::pin(acl::handle(server, operation, request)),
+        Handler::BucketCors => Box::pin(settings::cors::handle(server, operation, request)),
+        Handler::BucketWebsite => Box::pin(settings::website::handle(server, operation, request)),
+        Handler::Annotations => Box::pin(annotations::handle(server, operation, request)),
+        Handler::Tagging => Box::pin(tagging::handle(server, operation, request)),
+        Handler::BucketEncryption => Box::pin(settings::encryption::handle(server, operation, request)),
+        Handler::Lifecycle => Box::pin(settings::lifecycle::handle(server, operation, request)),
+        Handler::Notification => Box::pin(settings::notification::handle(server, operation, request)),
+        Handler::GetBucketVersioning => Box::pin(settings::versioning::get_versioning(server, request)),
+        Handler::PutBucketVersioning => Box::pin(settings::versioning::put_versioning(server, request)),
+        Handler::GetObjectLockConfiguration => Box::pin(settings::versioning::get_object_lock(server, request)),
+        Handler::PutObjectLockConfiguration => Box::pin(settings::versioning::put_object_lock(server, request)),
+        Handler::GetObjectRetention => Box::pin(lock::get_retention(server, request)),
+        Handler::GetObjectLegalHold => Box::pin(lock::get_legal_hold(server, request)),
+        Handler::PutObjectLock => Box::pin(lock::put(server, request)),
+        Handler::PostObject => Box::pin(form::handle(server, operation, request)),
     }
 }
 
-/// What an operation on the settings of a bucket or object does there.
+/// The permission that an operation on a bucket or object setting requires.
 fn action(operation: &Operation) -> Action {
     match (operation.method, operation.scope) {
         ("GET", _) => Action::Read,
@@ -134,7 +136,7 @@ fn action(operation: &Operation) -> Action {
     }
 }
 
-/// How documents name who owns something.
-fn owner_in(key: &str) -> String {
+/// The content of an `Owner` or `Grantee` element for an access key.
+fn identity_xml(key: &str) -> String {
     format!("<ID>{0}</ID><DisplayName>{0}</DisplayName>", escape(key))
 }

@@ -5,37 +5,42 @@ use hyper::header::ETAG;
 
 use super::response::{with_checksum, with_new_version};
 use super::settings::encryption;
-use super::settings::lifecycle::with_end;
+use super::settings::lifecycle::with_expiration;
 use super::{acl, content_addressing, lock, metadata};
 use crate::bucket::Action;
-use crate::http::answer::Answer;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 use crate::http::headers;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::http::response::S3Response;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::{ObjectStore, PutObject};
 
-pub(crate) async fn put<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (key, origin) = (call.object()?, call.origin()?);
-    let hash = content_addressing::required_hash(&call.scene.settings(), &key, &call.headers)?;
+pub(crate) async fn put<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (key, origin) = (request.object_key()?, request.origin()?);
+    let hash = content_addressing::required_hash(&request.context.settings(), &key, &request.headers)?;
     let mut put = PutObject {
-        metadata: metadata::parse(&call.headers)?,
-        condition: headers::write_condition(&call.headers)?,
+        metadata: metadata::parse(&request.headers)?,
+        condition: headers::write_condition(&request.headers)?,
     };
-    acl::own(&call, &bucket, &mut put.metadata)?;
-    lock::apply_headers(door, &call, &bucket, &mut put.metadata).await?;
-    let encryption = encryption::seal(door, &call, &bucket, &mut put.metadata).await?;
-    let body = call.body.measured(&call.headers)?;
+    acl::record_owner(&request, &bucket, &mut put.metadata)?;
+    lock::apply_headers(server, &request, &bucket, &mut put.metadata).await?;
+    let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata).await?;
+    let body = request.body.sized(&request.headers)?;
     let body = body.addressed(hash).encrypted(encryption.as_ref());
-    let info = match call.scene.operation.is_form() {
-        true => door.store.post_object(&origin, &bucket, &key, put, body).await?,
-        false => door.store.put_object(&origin, &bucket, &key, put, body).await?,
+    let info = match request.context.operation.is_form() {
+        true => server.store.post_object(&origin, &bucket, &key, put, body).await?,
+        false => server.store.put_object(&origin, &bucket, &key, put, body).await?,
     };
-    let answer = Answer::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
-    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
+    let response = S3Response::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
+    let response = with_expiration(
+        with_new_version(response, &info),
+        &request.context.settings(),
+        &key,
+        &info,
+    );
     Ok(encryption::with_encryption(
-        with_checksum(answer, &info),
+        with_checksum(response, &info),
         &info.metadata,
     ))
 }

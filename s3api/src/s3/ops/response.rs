@@ -3,38 +3,43 @@
 use hyper::header::HeaderName;
 
 use crate::checksum::{Algorithm, Checksum, ChecksumKind};
-use crate::http::answer::Answer;
+use crate::http::response::S3Response;
 use crate::http::uri::encode;
 use crate::http::xml::Writer;
 use crate::object::ObjectInfo;
 use crate::object::version::{VERSION_ID, VersionId};
 
 /// Adds the ID of the version that a request read or changed, if the bucket has ever had versioning.
-pub(super) fn with_version(answer: Answer, info: &ObjectInfo) -> Answer {
-    answer.opt_header(
+pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Response {
+    response.opt_header(
         HeaderName::from_static(VERSION_ID),
         info.metadata.beside.get(VERSION_ID),
     )
 }
 
 /// Adds the ID of the version that a request wrote. As on AWS, a new null version is not reported.
-pub(super) fn with_new_version(answer: Answer, info: &ObjectInfo) -> Answer {
+pub(super) fn with_new_version(response: S3Response, info: &ObjectInfo) -> S3Response {
     match VersionId::of(&info.metadata) {
-        Some(version) if !version.is_null() => with_version(answer, info),
-        Some(_) | None => answer,
+        Some(version) if !version.is_null() => with_version(response, info),
+        Some(_) | None => response,
     }
 }
 
-/// The checksum headers of an object.
-pub(super) fn with_checksum(answer: Answer, info: &ObjectInfo) -> Answer {
-    let Some(checksum) = info.checksum else { return answer };
+/// Adds the checksum headers of an object.
+pub(super) fn with_checksum(response: S3Response, info: &ObjectInfo) -> S3Response {
+    let Some(checksum) = info.checksum else { return response };
     let text = checksum.to_text(info.parts.len());
-    checksum_headers(answer, checksum.value.algorithm(), &text, checksum.kind)
+    checksum_headers(response, checksum.value.algorithm(), &text, checksum.kind)
 }
 
-/// The same answer with a checksum.
-pub(super) fn checksum_headers(answer: Answer, algorithm: Algorithm, text: &str, kind: ChecksumKind) -> Answer {
-    answer
+/// Adds the headers for one checksum.
+pub(super) fn checksum_headers(
+    response: S3Response,
+    algorithm: Algorithm,
+    text: &str,
+    kind: ChecksumKind,
+) -> S3Response {
+    response
         .header(HeaderName::from_static(algorithm.header()), text)
         .header(HeaderName::from_static("x-amz-checksum-type"), kind.name())
 }
@@ -69,27 +74,27 @@ pub(super) fn write_identity(writer: &mut Writer, element: &str, key: &str) {
     });
 }
 
-/// How names stand in a listing.
+/// The encoding of keys and prefixes in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Coding {
-    /// As they are.
+pub(super) enum KeyEncoding {
+    /// No encoding.
     Plain,
-    /// With percent signs.
+    /// Percent-encoding.
     Url,
 }
 
-impl Coding {
+impl KeyEncoding {
     pub(super) fn apply(self, name: &str) -> String {
         match self {
-            Coding::Plain => name.to_owned(),
-            Coding::Url => encode(name.as_bytes(), b"/"),
+            KeyEncoding::Plain => name.to_owned(),
+            KeyEncoding::Url => encode(name.as_bytes(), b"/"),
         }
     }
 
     pub(crate) fn name(self) -> Option<&'static str> {
         match self {
-            Coding::Plain => None,
-            Coding::Url => Some("url"),
+            KeyEncoding::Plain => None,
+            KeyEncoding::Url => Some("url"),
         }
     }
 }

@@ -7,16 +7,16 @@ use hyper::header::HeaderMap;
 
 use super::action;
 use super::response::with_version;
-use crate::auth::source::Arrival;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::auth::source::UnreadBody;
+use crate::http::error::{Code, S3Error};
 use crate::http::headers;
+use crate::http::response::S3Response;
 use crate::http::xml::schema::group;
 use crate::http::xml::{self, Schema, Writer};
 use crate::object::{BesideChange, Metadata};
 use crate::routing::operation::{Operation, Scope};
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, TAG, Tag, Tags};
@@ -24,146 +24,160 @@ use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, TAG, Ta
 const DIRECTIVE: &str = "x-amz-tagging-directive";
 const TAGGING: Schema = group("Tagging", &[group("TagSet", &[TAG.repeated()]).required()]);
 
-/// The tags of an object that is written with these headers, as [`Metadata::beside`] keeps them.
-pub(crate) fn kept(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Fault> {
+/// The entry of [`Metadata::beside`] that stores the tags in these headers, if there are any.
+pub(crate) fn metadata_entry(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let Some(text) = headers::text(headers, HEADER)? else {
         return Ok(BTreeMap::new());
     };
-    let wrong = || {
+    let invalid_header = || {
         let message = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag \
                        name duplicates.";
-        Fault::argument(HEADER, text, message)
+        S3Error::argument(HEADER, text, message)
     };
-    match Tags::decode(text).ok_or_else(wrong)?.checked(OBJECT_TAGS_MAX) {
-        Ok(tags) => Ok(beside(&tags)),
-        Err(InvalidTags::Twice(_)) => Err(wrong()),
-        Err(invalid) => Err(fault(invalid, Scope::Object)),
+    match Tags::decode(text).ok_or_else(invalid_header)?.checked(OBJECT_TAGS_MAX) {
+        Ok(tags) => Ok(to_metadata_entry(&tags)),
+        Err(InvalidTags::Twice(_)) => Err(invalid_header()),
+        Err(invalid) => Err(tag_error(invalid, Scope::Object)),
     }
 }
 
-/// Whether a copy has the tags of its source. Otherwise it has those that the headers bring.
-pub(crate) fn are_copied(headers: &HeaderMap) -> Result<bool, Fault> {
+/// Whether a copy gets the tags of its source instead of those in the headers.
+pub(crate) fn are_copied(headers: &HeaderMap) -> Result<bool, S3Error> {
     match headers::text(headers, DIRECTIVE)? {
         None | Some("COPY") => Ok(true),
         Some("REPLACE") => Ok(false),
-        Some(other) => Err(Fault::argument(DIRECTIVE, other, "Unknown tagging directive.")),
+        Some(other) => Err(S3Error::argument(DIRECTIVE, other, "Unknown tagging directive.")),
     }
 }
 
 /// The metadata of a copy, with its tags.
-pub(crate) fn of_copy(headers: &HeaderMap, source: &Metadata, mut copy: Metadata) -> Result<Metadata, Fault> {
+pub(crate) fn apply_to_copy(headers: &HeaderMap, source: &Metadata, mut copy: Metadata) -> Result<Metadata, S3Error> {
     copy.beside.remove(HEADER);
     let mut tags = match are_copied(headers)? {
-        true => beside(&Tags::of(source)),
-        false => kept(headers)?,
+        true => to_metadata_entry(&Tags::of(source)),
+        false => metadata_entry(headers)?,
     };
     copy.beside.append(&mut tags);
     Ok(copy)
 }
 
-/// How many tags an object has, for its `x-amz-tagging-count`; nothing if it has none.
+/// The value of `x-amz-tagging-count`; `None` if the object has no tags.
 pub(crate) fn count(metadata: &Metadata) -> Option<String> {
     let count = Tags::of(metadata).iter().len();
     (count > 0).then(|| count.to_string())
 }
 
-fn beside(tags: &Tags) -> BTreeMap<String, String> {
+fn to_metadata_entry(tags: &Tags) -> BTreeMap<String, String> {
     let text = (!tags.is_empty()).then(|| (HEADER.to_owned(), tags.encode()));
     text.into_iter().collect()
 }
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
     match operation.scope {
-        Scope::Object => of_object(door, operation, call).await,
-        Scope::Service | Scope::Bucket => of_bucket(door, operation, call).await,
+        Scope::Object => handle_object(server, operation, request).await,
+        Scope::Service | Scope::Bucket => handle_bucket(server, operation, request).await,
     }
 }
 
-async fn of_object<S: ObjectStore>(
-    door: &Door<S>,
+async fn handle_object<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    mut call: Call,
-) -> Result<Answer, Fault> {
-    let body = call.take_body();
-    let gate = call.gate(door).await?;
-    let needs_tags = operation.method == "PUT" && gate.needs_new_tags();
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let body = request.take_body();
+    let authorizer = request.authorizer(server).await?;
+    let needs_tags = operation.method == "PUT" && authorizer.needs_new_tags();
     if !needs_tags {
-        gate.admit(door, action(operation)).await?;
+        authorizer.authorize(server, action(operation)).await?;
     }
-    let key = call.object()?;
-    let about_key = |error| gate.about_subresource(error, &key);
+    let key = request.object_key()?;
+    let object_error = |error| authorizer.subresource_error(error, &key);
     if operation.method == "GET" {
-        let info = gate.address(&key).head(&door.store).await.map_err(about_key)?;
-        return Ok(with_version(Answer::xml(document(&Tags::of(&info.metadata))), &info));
+        let info = authorizer
+            .address(&key)
+            .head(&server.store)
+            .await
+            .map_err(object_error)?;
+        return Ok(with_version(
+            S3Response::xml(document(&Tags::of(&info.metadata))),
+            &info,
+        ));
     }
-    let (origin, status) = (call.origin()?, done(operation));
-    let tags = given(door, operation, &call.headers, body).await?;
+    let (origin, status) = (request.origin()?, success_status(operation));
+    let tags = requested_tags(server, operation, &request.headers, body).await?;
     if needs_tags {
-        call.scene.set_new_tags(tags.clone());
-        gate.admit(door, action(operation)).await?;
+        request.context.set_new_tags(tags.clone());
+        authorizer.authorize(server, action(operation)).await?;
     }
-    let change = BesideChange::from([(HEADER.to_owned(), beside(&tags).remove(HEADER))]);
-    let changed = gate.address(&key).change_beside(&door.store, &origin, change).await;
-    Ok(with_version(Answer::empty(status), &changed.map_err(about_key)?))
+    let change = BesideChange::from([(HEADER.to_owned(), to_metadata_entry(&tags).remove(HEADER))]);
+    let changed = authorizer
+        .address(&key)
+        .change_beside(&server.store, &origin, change)
+        .await;
+    Ok(with_version(S3Response::empty(status), &changed.map_err(object_error)?))
 }
 
-async fn of_bucket<S: ObjectStore>(door: &Door<S>, operation: &'static Operation, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
+async fn handle_bucket<S: ObjectStore>(
+    server: &ServerState<S>,
+    operation: &'static Operation,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, action(operation)).await?;
     if operation.method == "GET" {
-        let settings = door.store.settings(&bucket).await?;
+        let settings = server.store.settings(&bucket).await?;
         let text = settings.get(Setting::Tagging).ok_or(Code::NoSuchTagSet)?;
-        return Ok(Answer::xml(document(&Tags::decode(text).unwrap_or_default())));
+        return Ok(S3Response::xml(document(&Tags::decode(text).unwrap_or_default())));
     }
-    let (origin, status) = (call.origin()?, done(operation));
-    let tags = given(door, operation, &call.headers, call.body).await?;
+    let (origin, status) = (request.origin()?, success_status(operation));
+    let tags = requested_tags(server, operation, &request.headers, request.body).await?;
     let text = (!tags.is_empty()).then(|| tags.encode());
     let change = SettingsChange::from([(Setting::Tagging, text)]);
-    door.store.change_settings(&origin, &bucket, change).await?;
-    Ok(Answer::empty(status))
+    server.store.change_settings(&origin, &bucket, change).await?;
+    Ok(S3Response::empty(status))
 }
 
-/// The tags that a request wants there to be.
-async fn given<S: ObjectStore>(
-    door: &Door<S>,
+/// The tags that the request sets, which are empty for a DELETE.
+async fn requested_tags<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &Operation,
     headers: &HeaderMap,
-    body: Arrival,
-) -> Result<Tags, Fault> {
+    body: UnreadBody,
+) -> Result<Tags, S3Error> {
     if operation.method == "DELETE" {
         return Ok(Tags::default());
     }
-    let document = body.document(headers, door.config.xml_max_bytes).await?;
-    checked(read(&document)?, operation.scope)
+    let document = body.document(headers, server.config.xml_max_bytes).await?;
+    checked(parse_document(&document)?, operation.scope)
 }
 
 /// Parses a `Tagging` document. The tags are not yet [`checked`].
-pub(crate) fn read(document: &[u8]) -> Result<Tags, Fault> {
+pub(crate) fn parse_document(document: &[u8]) -> Result<Tags, S3Error> {
     let tagging = xml::read(document, &TAGGING)?;
     Ok(tagging.child("TagSet").map(Tags::from_xml).unwrap_or_default())
 }
 
 /// Applies the limits on the tags of an object or a bucket.
-pub(super) fn checked(tags: Tags, scope: Scope) -> Result<Tags, Fault> {
+pub(super) fn checked(tags: Tags, scope: Scope) -> Result<Tags, S3Error> {
     let limit = match scope {
         Scope::Object => OBJECT_TAGS_MAX,
         Scope::Service | Scope::Bucket => BUCKET_TAGS_MAX,
     };
-    tags.checked(limit).map_err(|invalid| fault(invalid, scope))
+    tags.checked(limit).map_err(|invalid| tag_error(invalid, scope))
 }
 
-/// S3 answers a change with nothing, and says so in different ways.
-fn done(operation: &Operation) -> StatusCode {
+/// The status of a successful change. S3 returns `200` for PutObjectTagging, and `204` for the other operations.
+fn success_status(operation: &Operation) -> StatusCode {
     match operation.name {
         "PutObjectTagging" => StatusCode::OK,
         _ => StatusCode::NO_CONTENT,
     }
 }
 
-/// The tags, by their names.
+/// The `Tagging` document, sorted by key.
 fn document(tags: &Tags) -> String {
     let mut tags: Vec<&Tag> = tags.iter().collect();
     tags.sort();
@@ -178,20 +192,20 @@ fn document(tags: &Tags) -> String {
     writer.finish()
 }
 
-/// The errors of S3, in its own words.
-fn fault(invalid: InvalidTags, scope: Scope) -> Fault {
-    let of_tag = |message: &'static str, key: String| Fault::with(Code::InvalidTag, message).field("TagKey", key);
+/// Converts a validation error, using the same codes and messages as S3.
+fn tag_error(invalid: InvalidTags, scope: Scope) -> S3Error {
+    let of_tag = |message: &'static str, key: String| S3Error::with(Code::InvalidTag, message).field("TagKey", key);
     match invalid {
         InvalidTags::TooMany(limit) => {
             let owner = if scope == Scope::Object { "Object" } else { "Bucket" };
-            Fault::with(Code::BadRequest, format!("{owner} tags cannot be greater than {limit}"))
+            S3Error::with(Code::BadRequest, format!("{owner} tags cannot be greater than {limit}"))
         }
         InvalidTags::Key(key) => of_tag("The TagKey you have provided is invalid", key),
         InvalidTags::Reserved(key) if scope == Scope::Object => of_tag("Your TagKey cannot be prefixed with aws:", key),
         InvalidTags::Reserved(key) => of_tag("System tags cannot be added/updated by requester", key),
         InvalidTags::Twice(key) => of_tag("Cannot provide multiple Tags with the same key", key),
         InvalidTags::Value(value) => {
-            Fault::with(Code::InvalidTag, "The TagValue you have provided is invalid").field("TagValue", value)
+            S3Error::with(Code::InvalidTag, "The TagValue you have provided is invalid").field("TagValue", value)
         }
     }
 }

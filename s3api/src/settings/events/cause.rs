@@ -1,21 +1,21 @@
-//! The request behind a change, for those who are told of it. It travels with the task that serves the request, so that
-//! nothing between the front door and the store has to hand it on.
+//! The request that caused a change, for event notifications. It is stored in a task-local variable, so the layers
+//! between the S3 server and the store do not have to pass it on.
 
 use std::future::Future;
 
 use serde::{Deserialize, Serialize};
 
-/// A request that changes something.
+/// The request that caused a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
-    /// The operation of S3; empty if there was no request.
+    /// The S3 operation; empty if no request caused the change.
     pub operation: String,
-    /// The access key that signed it.
+    /// The access key that signed the request.
     pub caller: String,
-    /// Where it came from.
+    /// The IP address of the client.
     pub address: String,
-    /// `x-amz-request-id` of its answer.
+    /// The `x-amz-request-id` of the response.
     pub request_id: String,
 }
 
@@ -23,12 +23,12 @@ tokio::task_local! {
     static CAUSE: Cause;
 }
 
-/// What this work changes is caused by that request.
+/// Runs `work`, and attributes its changes to `cause`.
 pub(crate) fn caused_by<F: Future>(cause: Cause, work: F) -> impl Future<Output = F::Output> {
     CAUSE.scope(cause, work)
 }
 
-/// The request that the present task serves, if it serves one.
+/// The request that the current task is serving, if any.
 pub fn cause() -> Option<Cause> {
     CAUSE.try_with(Clone::clone).ok()
 }

@@ -1,10 +1,10 @@
-//! The notification configuration of a bucket as AWS writes it.
+//! Parses and validates a bucket's notification configuration, in the XML format of AWS.
 //!
-//! Targets are webhooks that the operator named in the configuration of the nodes. They stand where AWS has queues, with names
-//! as MinIO writes them: `arn:minio:sqs::NAME:webhook`.
+//! Targets are webhooks that the operator defined in the node configuration. They take the place of SQS queues, and
+//! have ARNs in MinIO's format: `arn:minio:sqs::NAME:webhook`.
 
 use super::{Notifications, Rule};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{group, opaque, text, token};
 use crate::http::xml::{self, Element, Schema};
 use crate::settings::rule_ids;
@@ -72,9 +72,9 @@ const EVENTS: [&str; 35] = [
     "s3:Replication:OperationReplicatedAfterThreshold",
 ];
 
-/// Checks what an owner sends, and makes of it the document to keep: every rule has a name there. Nothing if nobody is to be
-/// told. `targets` are those that there are.
-pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<String>, Fault> {
+/// Validates the body of a request, and returns the document to store, in which every rule has an ID. Returns `None` if
+/// it has no rules. `targets` are the names of the configured webhooks.
+pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<String>, S3Error> {
     let mut configuration = xml::read(document, &CONFIGURATION)?;
     let others = [
         "TopicConfiguration",
@@ -83,11 +83,11 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
     ];
     if let Some(other) = others.into_iter().find(|other| configuration.has(other)) {
         let text = format!("{other} is not implemented. Use a QueueConfiguration with the ARN of a webhook.");
-        return Err(Fault::with(Code::NotImplemented, text));
+        return Err(S3Error::with(Code::NotImplemented, text));
     }
     if configuration.children("QueueConfiguration").count() > RULES_MAX {
         let text = format!("A bucket can have at most {RULES_MAX} notification configurations.");
-        return Err(Fault::with(Code::InvalidRequest, text));
+        return Err(S3Error::with(Code::InvalidRequest, text));
     }
     let generated_id = rule_ids(document);
     let mut rules: Vec<Rule> = Vec::new();
@@ -99,10 +99,14 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
         if !targets.contains(&rule.target) {
             let text = "No webhook with this name is configured on the server. The ARN must be \
                         arn:minio:sqs::NAME:webhook or arn:trellis:sqs::NAME:webhook";
-            return Err(Fault::argument("Queue", queue.text("Queue").unwrap_or_default(), text));
+            return Err(S3Error::argument(
+                "Queue",
+                queue.text("Queue").unwrap_or_default(),
+                text,
+            ));
         }
         if rules.iter().any(|other| other.id == rule.id) {
-            return Err(Fault::argument(
+            return Err(S3Error::argument(
                 "Id",
                 &rule.id,
                 "Each configuration must have a unique Id.",
@@ -113,8 +117,8 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
     Ok((!rules.is_empty()).then(|| configuration.to_document()))
 }
 
-/// What a document that was accepted once says.
-pub(super) fn parse(document: &[u8]) -> Result<Notifications, Fault> {
+/// Parses a stored document, skipping invalid rules.
+pub(super) fn parse(document: &[u8]) -> Result<Notifications, S3Error> {
     let configuration = xml::read(document, &CONFIGURATION)?;
     let rules = configuration
         .children("QueueConfiguration")
@@ -122,19 +126,19 @@ pub(super) fn parse(document: &[u8]) -> Result<Notifications, Fault> {
     Ok(Notifications { rules: rules.collect() })
 }
 
-fn rule_of(queue: &Element) -> Result<Rule, Fault> {
+fn rule_of(queue: &Element) -> Result<Rule, S3Error> {
     let id = queue.text("Id").unwrap_or_default().to_owned();
     let arn = queue.text("Queue").unwrap_or_default();
     if id.chars().count() > ID_MAX_CHARS {
-        return Err(Fault::argument("Id", &id, "An Id can have at most 255 characters."));
+        return Err(S3Error::argument("Id", &id, "An Id can have at most 255 characters."));
     }
     let target = target_of(arn).ok_or_else(|| {
         let text = "The ARN must be arn:minio:sqs::NAME:webhook or arn:trellis:sqs::NAME:webhook";
-        Fault::argument("Queue", arn, text)
+        S3Error::argument("Queue", arn, text)
     })?;
     let events: Vec<String> = queue.texts("Event").map(str::to_owned).collect();
     if let Some(unknown) = events.iter().find(|event| !EVENTS.contains(&event.as_str())) {
-        return Err(Fault::argument(
+        return Err(S3Error::argument(
             "Event",
             unknown,
             "The event is not supported for notifications",
@@ -155,7 +159,7 @@ fn rule_of(queue: &Element) -> Result<Rule, Fault> {
             "prefix" => &mut rule.prefix,
             "suffix" => &mut rule.suffix,
             _ => {
-                return Err(Fault::argument(
+                return Err(S3Error::argument(
                     "FilterRule.Name",
                     name,
                     "filter rule name must be either prefix or suffix",
@@ -165,14 +169,14 @@ fn rule_of(queue: &Element) -> Result<Rule, Fault> {
         if !part.is_empty() || value.len() > VALUE_MAX_BYTES {
             let text =
                 "Cannot specify more than one prefix or suffix rule in a filter, or a value longer than 1024 bytes";
-            return Err(Fault::argument("FilterRule.Value", &value, text));
+            return Err(S3Error::argument("FilterRule.Value", &value, text));
         }
         *part = value;
     }
     Ok(rule)
 }
 
-/// The name of a webhook: MinIO writes a region between the colons, or none.
+/// Extracts the webhook name from an ARN. As in MinIO, the region is optional, and it is ignored.
 fn target_of(arn: &str) -> Option<&str> {
     let parts: Vec<&str> = arn.split(':').collect();
     match parts.as_slice() {

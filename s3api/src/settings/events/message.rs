@@ -1,4 +1,4 @@
-//! What a target is sent: the JSON of AWS, and beside it what MinIO adds.
+//! The JSON message that a target receives: the AWS event format, with MinIO's additional fields.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ impl ObjectMetadata {
 }
 
 impl Event {
-    /// The message to a target, by this rule.
+    /// Builds the message for a target. `rule` is the ID of the matching rule.
     pub fn message(&self, rule: &str, region: &str) -> String {
         self.message_with_metadata(rule, region, None)
     }
@@ -61,7 +61,7 @@ impl Event {
         metadata: Option<&ObjectMetadata>,
         version: Option<&VersionId>,
     ) -> String {
-        let mut object = json!({ "key": coded(&self.key), "sequencer": self.sequencer });
+        let mut object = json!({ "key": encode_key(&self.key), "sequencer": self.sequencer });
         if let Some(version) = version {
             object["versionId"] = Value::from(version.as_str());
         }
@@ -105,8 +105,8 @@ impl Event {
     }
 }
 
-/// As in a form: a space is a plus. Slashes stay.
-fn coded(key: &str) -> String {
+/// Encodes a key as in an HTML form, with `+` for a space, but leaves slashes unchanged.
+fn encode_key(key: &str) -> String {
     encode(key.as_bytes(), b"/ ").replace(' ', "+")
 }
 

@@ -1,7 +1,7 @@
-//! Who is told of changes in a bucket: what its owner has set, which events there are, and how a message says them.
+//! Event notifications: the rules of a bucket, the event types, and the message format.
 //!
-//! Nothing here sends. A store that changes an object asks [`Notifications::targets`] whom to tell, and keeps the [`Event`]
-//! until it was told.
+//! This module sends nothing. A store that changes an object finds the recipients with [`Notifications::targets`], and
+//! keeps the [`Event`] until it has been delivered.
 
 mod cause;
 mod document;
@@ -15,40 +15,40 @@ pub use message::ObjectMetadata;
 
 use serde::{Deserialize, Serialize};
 
-/// What happened to an object.
+/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Happened {
-    /// It was written in one piece.
+pub enum EventType {
+    /// The object was written with PutObject.
     #[serde(rename = "ObjectCreated:Put")]
     Put,
-    /// It was written by a form.
+    /// The object was written with a POST form.
     #[serde(rename = "ObjectCreated:Post")]
     Posted,
-    /// It was copied from another one.
+    /// The object was written with CopyObject.
     #[serde(rename = "ObjectCreated:Copy")]
     Copied,
-    /// It was made of parts.
+    /// The object was written by completing a multipart upload.
     #[serde(rename = "ObjectCreated:CompleteMultipartUpload")]
     Completed,
-    /// It was deleted.
+    /// The object was deleted.
     #[serde(rename = "ObjectRemoved:Delete")]
     Deleted,
-    /// It was deleted by a lifecycle rule.
+    /// The object was deleted by a lifecycle rule.
     #[serde(rename = "LifecycleExpiration:Delete")]
     Expired,
-    /// It got other tags.
+    /// The object's tags were replaced.
     #[serde(rename = "ObjectTagging:Put")]
     Tagged,
-    /// It lost its tags.
+    /// The object's tags were deleted.
     #[serde(rename = "ObjectTagging:Delete")]
     Untagged,
-    /// It got another access control list.
+    /// The object's ACL was replaced.
     #[serde(rename = "ObjectAcl:Put")]
     Shared,
-    /// It got an annotation, or another text in one.
+    /// An annotation was added or replaced.
     #[serde(rename = "ObjectAnnotation:Put")]
     Annotated,
-    /// It lost an annotation.
+    /// An annotation was deleted.
     #[serde(rename = "ObjectAnnotation:Delete")]
     Unannotated,
     /// A delete without a version ID created a delete marker.
@@ -65,113 +65,121 @@ pub enum Happened {
     RetentionChanged,
 }
 
-/// Something that happened, as it is kept until everybody was told.
+#[doc(hidden)]
+pub use EventType as Happened;
+
+/// An event, in the form in which it is stored until all its targets have received it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// What.
-    pub happened: Happened,
+    /// The type of the event.
+    pub happened: EventType,
     /// Milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The name of the bucket.
     pub bucket: String,
-    /// The access key that owns it.
+    /// The access key that owns the bucket.
     pub owner: String,
     /// The key of the object.
     pub key: String,
-    /// Its bytes; nothing of one that is gone.
+    /// The size of the object in bytes; `None` for a deleted object.
     #[serde(default)]
     pub size: Option<u64>,
-    /// Its entity tag; nothing of one that is gone.
+    /// The ETag of the object; `None` for a deleted object.
     #[serde(default)]
     pub etag: Option<String>,
-    /// Greater than that of every earlier event of the same key, as a text.
+    /// A string that sorts after the sequencer of every earlier event for the same key.
     pub sequencer: String,
-    /// The request behind it.
+    /// The request that caused the event.
     #[serde(default)]
     pub cause: Cause,
 }
 
-/// Whom the owner of a bucket has told of what.
+/// The notification rules of a bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Notifications {
     rules: Vec<Rule>,
 }
 
-/// One target is told of some events.
+/// Sends events of certain types, for certain keys, to one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Rule {
     id: String,
     target: String,
-    /// As the owner wrote them: `s3:ObjectCreated:*`.
+    /// The event types as they were configured, such as `s3:ObjectCreated:*`.
     events: Vec<String>,
     prefix: String,
     suffix: String,
 }
 
-/// Somebody who is to be told of an event.
+/// A target that must be notified of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
-    /// The name of the target in the configuration of the nodes.
+pub struct Recipient {
+    /// The name of the target in the node configuration.
     pub target: String,
-    /// The rule that says so.
+    /// The ID of the first matching rule for this target.
     pub rule: String,
 }
 
-impl Happened {
-    /// Its name: `ObjectCreated:Put`.
+#[doc(hidden)]
+pub use Recipient as Told;
+
+impl EventType {
+    /// The event name, such as `ObjectCreated:Put`.
     pub fn name(self) -> &'static str {
         match self {
-            Happened::Put => "ObjectCreated:Put",
-            Happened::Posted => "ObjectCreated:Post",
-            Happened::Copied => "ObjectCreated:Copy",
-            Happened::Completed => "ObjectCreated:CompleteMultipartUpload",
-            Happened::Deleted => "ObjectRemoved:Delete",
-            Happened::Expired => "LifecycleExpiration:Delete",
-            Happened::Tagged => "ObjectTagging:Put",
-            Happened::Untagged => "ObjectTagging:Delete",
-            Happened::Shared => "ObjectAcl:Put",
-            Happened::Annotated => "ObjectAnnotation:Put",
-            Happened::Unannotated => "ObjectAnnotation:Delete",
-            Happened::DeleteMarkerCreated => "ObjectRemoved:DeleteMarkerCreated",
-            Happened::ExpirationMarkerCreated => "LifecycleExpiration:DeleteMarkerCreated",
-            Happened::Transitioned => "LifecycleTransition",
-            Happened::RetentionChanged => "ObjectRetention:Put",
+            EventType::Put => "ObjectCreated:Put",
+            EventType::Posted => "ObjectCreated:Post",
+            EventType::Copied => "ObjectCreated:Copy",
+            EventType::Completed => "ObjectCreated:CompleteMultipartUpload",
+            EventType::Deleted => "ObjectRemoved:Delete",
+            EventType::Expired => "LifecycleExpiration:Delete",
+            EventType::Tagged => "ObjectTagging:Put",
+            EventType::Untagged => "ObjectTagging:Delete",
+            EventType::Shared => "ObjectAcl:Put",
+            EventType::Annotated => "ObjectAnnotation:Put",
+            EventType::Unannotated => "ObjectAnnotation:Delete",
+            EventType::DeleteMarkerCreated => "ObjectRemoved:DeleteMarkerCreated",
+            EventType::ExpirationMarkerCreated => "LifecycleExpiration:DeleteMarkerCreated",
+            EventType::Transitioned => "LifecycleTransition",
+            EventType::RetentionChanged => "ObjectRetention:Put",
         }
     }
 }
 
 impl Notifications {
-    /// What a document says that [`Setting::Notification`](super::Setting::Notification) keeps. Rules that this
-    /// version does not understand are passed over.
+    /// Parses the stored document of [`Setting::Notification`](super::Setting::Notification). Rules that this release
+    /// does not understand are skipped.
     pub fn parse(text: &str) -> Notifications {
         document::parse(text.as_bytes()).unwrap_or_default()
     }
 
-    /// Who is to be told that this happened to an object: each target once.
-    pub fn targets(&self, happened: Happened, key: &str) -> Vec<Told> {
-        let mut told: Vec<Told> = Vec::new();
-        for rule in self.rules.iter().filter(|rule| rule.is_about(happened, key)) {
-            if told.iter().all(|other| other.target != rule.target) {
-                told.push(Told {
+    /// The targets to notify of an event for `key`. Each target appears once.
+    pub fn targets(&self, happened: EventType, key: &str) -> Vec<Recipient> {
+        let mut recipients: Vec<Recipient> = Vec::new();
+        for rule in self.rules.iter().filter(|rule| rule.applies_to(happened, key)) {
+            if recipients.iter().all(|other| other.target != rule.target) {
+                recipients.push(Recipient {
                     target: rule.target.clone(),
                     rule: rule.id.clone(),
                 });
             }
         }
-        told
+        recipients
     }
 }
 
 impl Rule {
-    fn is_about(&self, happened: Happened, key: &str) -> bool {
-        let is_it = |wanted: &String| {
+    fn applies_to(&self, happened: EventType, key: &str) -> bool {
+        let matches_type = |wanted: &String| {
             let wanted = wanted.strip_prefix("s3:").unwrap_or(wanted);
             match wanted.strip_suffix('*') {
                 Some(family) => happened.name().starts_with(family),
                 None => happened.name() == wanted,
             }
         };
-        self.events.iter().any(is_it) && filter::has_prefix(key, &self.prefix) && filter::has_suffix(key, &self.suffix)
+        self.events.iter().any(matches_type)
+            && filter::has_prefix(key, &self.prefix)
+            && filter::has_suffix(key, &self.suffix)
     }
 }
 

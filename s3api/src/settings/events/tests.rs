@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::http::fault::Code;
+use crate::http::error::Code;
 
 fn configuration(queue: &str) -> Vec<u8> {
     let head = "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">";
@@ -19,38 +19,38 @@ fn queue(arn: &str, event: &str, filters: &[(&str, &str)]) -> String {
 }
 
 fn accepted(document: &[u8]) -> Result<Option<String>, Code> {
-    accept(document, &["audit".to_owned(), "index".to_owned()]).map_err(|fault| fault.code)
+    accept(document, &["audit".to_owned(), "index".to_owned()]).map_err(|error| error.code)
 }
 
 #[test]
-fn each_target_is_told_once_of_what_its_rules_are_about() {
+fn each_target_is_notified_once_of_matching_events() {
     let images = [("Prefix", "images/"), ("suffix", ".jpg")];
     let rules = [
         queue("arn:minio:sqs::audit:webhook", "s3:ObjectCreated:*", &images),
         queue("arn:trellis:sqs:us-east-1:audit:webhook", "s3:ObjectCreated:Put", &[]),
         queue("arn:minio:sqs::index:webhook", "s3:ObjectRemoved:Delete", &[]),
     ];
-    let kept = accepted(&configuration(&rules.concat())).unwrap().unwrap();
+    let stored = accepted(&configuration(&rules.concat())).unwrap().unwrap();
     assert_eq!(
-        accepted(kept.as_bytes()).unwrap().as_ref(),
-        Some(&kept),
-        "what is kept stays as it is"
+        accepted(stored.as_bytes()).unwrap().as_ref(),
+        Some(&stored),
+        "a stored document is accepted unchanged"
     );
-    let notifications = Notifications::parse(&kept);
-    let told = |happened, key| {
-        let told = notifications.targets(happened, key).into_iter();
-        told.map(|told| told.target).collect::<Vec<_>>()
+    let notifications = Notifications::parse(&stored);
+    let recipients = |happened, key| {
+        let recipients = notifications.targets(happened, key).into_iter();
+        recipients.map(|recipient| recipient.target).collect::<Vec<_>>()
     };
-    assert_eq!(told(Happened::Put, "images/cat.jpg"), ["audit"]);
-    assert_eq!(told(Happened::Copied, "images/cat.jpg"), ["audit"]);
-    assert_eq!(told(Happened::Put, "cat.png"), ["audit"]);
-    assert!(told(Happened::Copied, "cat.png").is_empty());
-    assert_eq!(told(Happened::Deleted, "cat.png"), ["index"]);
-    assert!(told(Happened::Expired, "cat.png").is_empty());
+    assert_eq!(recipients(EventType::Put, "images/cat.jpg"), ["audit"]);
+    assert_eq!(recipients(EventType::Copied, "images/cat.jpg"), ["audit"]);
+    assert_eq!(recipients(EventType::Put, "cat.png"), ["audit"]);
+    assert!(recipients(EventType::Copied, "cat.png").is_empty());
+    assert_eq!(recipients(EventType::Deleted, "cat.png"), ["index"]);
+    assert!(recipients(EventType::Expired, "cat.png").is_empty());
 }
 
 #[test]
-fn what_cannot_be_carried_out_is_refused() {
+fn unsupported_targets_events_and_filters_are_rejected() {
     let put = "s3:ObjectCreated:Put";
     assert_eq!(accepted(&configuration("")), Ok(None));
     for (arn, event, filters) in [
@@ -60,8 +60,8 @@ fn what_cannot_be_carried_out_is_refused() {
         ("arn:minio:sqs::audit:webhook", put, &[("middle", "x")]),
         ("arn:minio:sqs::audit:webhook", put, &[("prefix", "x"), ("prefix", "y")]),
     ] {
-        let refused = accepted(&configuration(&queue(arn, event, filters)));
-        assert_eq!(refused, Err(Code::InvalidArgument), "{arn} {event} {filters:?}");
+        let rejected = accepted(&configuration(&queue(arn, event, filters)));
+        assert_eq!(rejected, Err(Code::InvalidArgument), "{arn} {event} {filters:?}");
     }
     let topic = "<TopicConfiguration><Topic>arn:aws:sns:us-east-1:1:t</Topic><Event>s3:ObjectCreated:*</Event>\
                  </TopicConfiguration>";
@@ -69,9 +69,9 @@ fn what_cannot_be_carried_out_is_refused() {
 }
 
 #[test]
-fn a_message_is_as_programs_for_aws_and_minio_read_it() {
+fn message_has_the_fields_of_aws_and_minio() {
     let event = Event {
-        happened: Happened::Put,
+        happened: EventType::Put,
         time_ms: 1_766_579_696_007,
         bucket: "photos".to_owned(),
         owner: "OWNER".to_owned(),
@@ -92,8 +92,8 @@ fn a_message_is_as_programs_for_aws_and_minio_read_it() {
         "key": "my+cats/a%2Bb+%C3%BC.jpg", "size": 5, "eTag": "5d41402abc4b2a76b9719d911017c592", "sequencer": "0005"
     });
     assert_eq!(record["s3"]["object"], object);
-    let kept = serde_json::to_string(&event).unwrap();
-    assert_eq!(serde_json::from_str::<Event>(&kept).unwrap(), event);
+    let stored = serde_json::to_string(&event).unwrap();
+    assert_eq!(serde_json::from_str::<Event>(&stored).unwrap(), event);
 
     let metadata = ObjectMetadata::from(crate::object::Metadata {
         content_type: Some("image/png".to_owned()),
@@ -130,7 +130,7 @@ fn filters_match_in_the_spellings_of_aws_and_minio() {
     ] {
         let rule = queue("arn:minio:sqs::audit:webhook", "s3:ObjectCreated:*", &[(name, value)]);
         let notifications = Notifications::parse(&accepted(&configuration(&rule)).unwrap().unwrap());
-        let targets = |key| notifications.targets(Happened::Put, key).len();
+        let targets = |key| notifications.targets(EventType::Put, key).len();
         assert_eq!((targets(matching), targets(other)), (1, 0), "{name} {value}");
     }
 }

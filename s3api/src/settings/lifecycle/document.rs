@@ -1,8 +1,8 @@
-//! Lifecycle rules as AWS writes them: which documents it takes, and what they say.
+//! Parses and validates a lifecycle configuration, in the XML format of AWS.
 
 use super::action::VersionActions;
 use super::{DAY_MS, Expiration, Filter, Lifecycle, RULES_MAX, Rule, version_actions};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{boolean, choice, group, int, iso_time, long, text, token};
 use crate::http::xml::{self, Element, Schema};
 use crate::object::Timestamp;
@@ -72,12 +72,12 @@ pub(super) enum Source {
 }
 
 /// Validates the body of a request, and returns the document to store, in which every rule has an ID.
-pub(crate) fn accept(document: &[u8]) -> Result<String, Fault> {
+pub(crate) fn accept(document: &[u8]) -> Result<String, S3Error> {
     parse(document, Source::Request).map(|(configuration, _)| configuration.to_document())
 }
 
 /// Returns the document, with generated IDs for rules that have none, and its rules.
-pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecycle), Fault> {
+pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecycle), S3Error> {
     let mut configuration = xml::read(document, &CONFIGURATION)?;
     let generated_id = rule_ids(document);
     let mut rules: Vec<Rule> = Vec::new();
@@ -110,7 +110,7 @@ pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecyc
 }
 
 /// `path` locates the rule in error messages.
-fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, Fault> {
+fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
     let expiration = rule.child("Expiration");
     let noncurrent_days = days(rule, "NoncurrentVersionExpiration", "NoncurrentDays")?;
     let has_other_action = expiration.is_some()
@@ -139,7 +139,7 @@ fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, Fault> {
 }
 
 /// When objects expire. `None` if the rule has no expiration, or only removes delete markers.
-fn expiration_of(rule: &Element, path: &str) -> Result<Option<Expiration>, Fault> {
+fn expiration_of(rule: &Element, path: &str) -> Result<Option<Expiration>, S3Error> {
     let Some(expiration) = rule.child("Expiration") else {
         return Ok(None);
     };
@@ -159,7 +159,7 @@ fn expiration_of(rule: &Element, path: &str) -> Result<Option<Expiration>, Fault
     }
 }
 
-pub(super) fn midnight(date: Timestamp) -> Result<Timestamp, Fault> {
+pub(super) fn midnight(date: Timestamp) -> Result<Timestamp, S3Error> {
     match date.ms() % DAY_MS {
         0 => Ok(date),
         _ => Err(argument("'Date' must be at midnight GMT")),
@@ -167,7 +167,7 @@ pub(super) fn midnight(date: Timestamp) -> Result<Timestamp, Fault> {
 }
 
 /// The objects that a rule applies to, in the deprecated form (`Prefix`) or the current one (`Filter`).
-fn filter_of(rule: &Element, path: &str) -> Result<Filter, Fault> {
+fn filter_of(rule: &Element, path: &str) -> Result<Filter, S3Error> {
     let filter = match (rule.text("Prefix"), rule.child("Filter")) {
         (None, Some(filter)) => filter,
         (Some(prefix), None) => {
@@ -227,7 +227,7 @@ fn present(parent: &Element, names: &[&'static str]) -> Vec<&'static str> {
 }
 
 /// The number of days in the element `name` of an action, if the rule has both.
-fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Option<u32>, Fault> {
+fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Option<u32>, S3Error> {
     let positive = |days: i64| {
         let days = u32::try_from(days).ok().filter(|days| *days > 0);
         days.ok_or_else(|| argument(format!("'{name}' for {action} action must be a positive integer")))
@@ -238,10 +238,10 @@ fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Opti
         .transpose()
 }
 
-pub(super) fn argument(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
-    Fault::with(Code::InvalidArgument, text)
+pub(super) fn argument(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+    S3Error::with(Code::InvalidArgument, text)
 }
 
-pub(super) fn request(text: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
-    Fault::with(Code::InvalidRequest, text)
+pub(super) fn request(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+    S3Error::with(Code::InvalidRequest, text)
 }

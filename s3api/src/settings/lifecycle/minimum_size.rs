@@ -1,6 +1,6 @@
 //! The header `x-amz-transition-default-minimum-object-size` of a lifecycle configuration.
 
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 
 const TRANSITION_MIN_BYTES: u64 = 128 << 10;
 
@@ -18,12 +18,12 @@ pub(crate) enum MinimumSize {
 
 impl MinimumSize {
     /// Parses the value of the header.
-    pub(crate) fn parse(name: &str) -> Result<MinimumSize, Fault> {
+    pub(crate) fn parse(name: &str) -> Result<MinimumSize, S3Error> {
         let all = [MinimumSize::AllStorageClasses, MinimumSize::VariesByStorageClass];
         all.into_iter().find(|size| size.name() == name).ok_or_else(|| {
             let [first, second] = all.map(MinimumSize::name);
             let text = format!("Invalid TransitionDefaultMinimumObjectSize found: {name}. Use {first} or {second}.");
-            Fault::with(Code::InvalidRequest, text)
+            S3Error::with(Code::InvalidRequest, text)
         })
     }
 

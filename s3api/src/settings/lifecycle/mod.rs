@@ -15,9 +15,9 @@ pub(crate) use minimum_size::MinimumSize;
 use crate::object::Timestamp;
 use crate::tags::{Tag, Tags};
 
-/// The most rules of a bucket.
+/// The maximum number of rules per bucket.
 pub const RULES_MAX: usize = 1000;
-/// A day in milliseconds. Tests take shorter ones.
+/// The length of a day in milliseconds. Tests use shorter days.
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The rules of a bucket.
@@ -29,69 +29,69 @@ pub struct Lifecycle {
     minimum_size: MinimumSize,
 }
 
-/// One rule. It says what shall end, and when.
+/// One lifecycle rule: which objects and uploads expire, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Its name, unlike that of any other rule of the bucket.
+    /// The ID, which is unique within the bucket.
     pub id: String,
-    /// Whether it is in force.
+    /// Whether the rule is enabled.
     pub enabled: bool,
-    /// What it is about.
+    /// The objects and uploads that the rule applies to.
     pub filter: Filter,
-    /// When objects end, if it lets them.
+    /// When objects expire, if at all.
     pub expiration: Option<Expiration>,
-    /// After how many days unfinished uploads end, if it lets them.
+    /// The number of days after which incomplete multipart uploads are aborted, if at all.
     pub upload_days: Option<u32>,
 }
 
-/// What a rule is about: what meets all of this.
+/// The filter of a rule. All its conditions must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// How the key begins.
+    /// The required key prefix.
     pub prefix: String,
-    /// Tags that the object has.
+    /// The required tags.
     pub tags: Vec<Tag>,
-    /// The object has more bytes than this.
+    /// The exclusive lower bound of the object size, in bytes.
     pub larger_than: Option<u64>,
-    /// The object has fewer bytes than this.
+    /// The exclusive upper bound of the object size, in bytes.
     pub smaller_than: Option<u64>,
 }
 
-/// When objects end.
+/// When objects expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiration {
-    /// So many days after they were written.
+    /// This many days after they were written.
     Days(u32),
-    /// From this midnight on, also those that are written later.
+    /// From this midnight on, including objects that are written later.
     From(Timestamp),
 }
 
-/// What a rule may be about.
+/// An object or upload that rules are evaluated on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject<'s> {
     /// An object.
     Object {
-        /// Its key.
+        /// The object key.
         key: &'s str,
-        /// Its length in bytes.
+        /// The size in bytes.
         size: u64,
-        /// When it was written.
+        /// When the object was written.
         modified: Timestamp,
-        /// Its tags.
+        /// The object's tags.
         tags: &'s Tags,
     },
-    /// An unfinished upload.
+    /// An incomplete multipart upload.
     Upload {
-        /// The key of the object that it will make.
+        /// The object key of the upload.
         key: &'s str,
-        /// When it began.
+        /// When the upload was initiated.
         initiated: Timestamp,
     },
 }
 
 impl Lifecycle {
-    /// The rules in a document that [`Setting::Lifecycle`](super::Setting::Lifecycle) keeps. Nothing if this version
-    /// does not understand all of it: then nothing may be deleted by it.
+    /// Parses the stored document of [`Setting::Lifecycle`](super::Setting::Lifecycle). Returns `None` if this release
+    /// does not understand all of it, in which case none of its rules may delete anything.
     pub fn parse(text: &str) -> Option<Lifecycle> {
         let (document, minimum_size) = MinimumSize::split(text);
         let (_, lifecycle) = document::parse(document.as_bytes(), document::Source::Stored).ok()?;
@@ -101,13 +101,13 @@ impl Lifecycle {
         })
     }
 
-    /// The rule by which `subject` has to end, if its time has come. `day_ms` is [`DAY_MS`], but for tests.
+    /// The rule under which `subject` has expired at the time `now`, if any. `day_ms` is [`DAY_MS`] except in tests.
     pub fn due(&self, subject: Subject<'_>, now: Timestamp, day_ms: u64) -> Option<&Rule> {
         let (end, rule) = self.end(subject, day_ms)?;
         (end <= now).then_some(rule)
     }
 
-    /// When `subject` ends, and by which rule: the first one to end it.
+    /// The earliest time at which `subject` expires, and the rule that causes it.
     pub fn end(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
         let ends = self
             .rules
@@ -116,7 +116,7 @@ impl Lifecycle {
         ends.min_by_key(|(end, _)| *end)
     }
 
-    /// Its rules, in the order of the document.
+    /// The rules, in document order.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -139,7 +139,7 @@ impl Rule {
 }
 
 impl Filter {
-    /// Uploads have neither tags nor a size yet; a rule that asks for them is about objects alone.
+    /// Uploads have no tags or size yet, so a filter on either matches only objects.
     fn matches(&self, subject: Subject<'_>) -> bool {
         match subject {
             Subject::Object { key, size, tags, .. } => {

@@ -1,7 +1,7 @@
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 /// 2014-01-15 00:00 UTC.
@@ -19,13 +19,13 @@ fn rule(elements: &str) -> String {
 }
 
 fn lifecycle(rules: &str) -> Lifecycle {
-    let kept = accept(configuration(rules).as_bytes()).unwrap();
-    Lifecycle::parse(&kept).unwrap()
+    let stored = accept(configuration(rules).as_bytes()).unwrap();
+    Lifecycle::parse(&stored).unwrap()
 }
 
-fn refusal(rules: &str) -> Code {
-    let refused: Result<String, Fault> = accept(configuration(rules).as_bytes());
-    refused.expect_err(rules).code
+fn error_code(rules: &str) -> Code {
+    let rejected: Result<String, S3Error> = accept(configuration(rules).as_bytes());
+    rejected.expect_err(rules).code
 }
 
 fn object<'o>(key: &'o str, size: u64, tags: &'o Tags) -> Subject<'o> {
@@ -37,9 +37,10 @@ fn object<'o>(key: &'o str, size: u64, tags: &'o Tags) -> Subject<'o> {
     }
 }
 
-/// "If you create an object on 1/15/2014 10:30 AM UTC and set the expiration to 3 days, it ends on 1/19/2014 00:00 UTC."
+/// The example of the AWS documentation: an object created on 1/15/2014 10:30 AM UTC, with an expiration of 3 days,
+/// expires on 1/19/2014 00:00 UTC.
 #[test]
-fn days_end_at_the_next_midnight() {
+fn expiration_by_days_rounds_up_to_midnight() {
     let rules = lifecycle(&rule("<Prefix/><Expiration><Days>3</Days></Expiration>"));
     let none = Tags::default();
     let written = |ms| Subject::Object {
@@ -62,9 +63,9 @@ fn days_end_at_the_next_midnight() {
 }
 
 proptest! {
-    /// Nothing ends before its days are over, nor more than a day later.
+    /// Nothing expires early, or more than one day late.
     #[test]
-    fn days_are_never_too_short(written in 0..u64::from(u32::MAX) * 1000, days in 1..100_000_u32, day_ms in 1..DAY_MS) {
+    fn expiration_is_never_early_and_at_most_a_day_late(written in 0..u64::from(u32::MAX) * 1000, days in 1..100_000_u32, day_ms in 1..DAY_MS) {
         let end = days_after(Timestamp::from_ms(written), days, day_ms).ms();
         let days_ms = u64::from(days) * day_ms;
         prop_assert!((written + days_ms..=written + days_ms + day_ms).contains(&end));
@@ -72,17 +73,17 @@ proptest! {
     }
 
     #[test]
-    fn odd_documents_are_refused_and_never_panic(text in any::<String>(), days in any::<i64>()) {
+    fn arbitrary_documents_are_rejected_without_a_panic(text in any::<String>(), days in any::<i64>()) {
         prop_assert!(accept(configuration(&text).as_bytes()).is_err());
         let days = configuration(&rule(&format!("<Prefix/><Expiration><Days>{days}</Days></Expiration>")));
-        if let Ok(kept) = accept(days.as_bytes()) {
-            prop_assert!(Lifecycle::parse(&kept).is_some());
+        if let Ok(stored) = accept(days.as_bytes()) {
+            prop_assert!(Lifecycle::parse(&stored).is_some());
         }
     }
 }
 
 #[test]
-fn the_first_rule_to_end_something_counts() {
+fn enabled_rule_with_the_earliest_expiration_applies() {
     let rules = lifecycle(&format!(
         "{}{}{}",
         rule("<ID>long</ID><Prefix/><Expiration><Days>9</Days></Expiration>"),
@@ -100,7 +101,7 @@ fn the_first_rule_to_end_something_counts() {
 }
 
 #[test]
-fn a_date_ends_what_is_written_before_and_after_it() {
+fn expiration_by_date_applies_from_that_midnight_on() {
     let date = |text| format!("<Filter/><Expiration><Date>{text}</Date></Expiration>");
     for text in [
         "2014-01-16T00:00:00Z",
@@ -117,18 +118,18 @@ fn a_date_ends_what_is_written_before_and_after_it() {
         assert!(!due(JANUARY_15 + DAY_MS - 1), "{text}");
         assert!(due(JANUARY_15 + DAY_MS) && due(JANUARY_15 + 99 * DAY_MS), "{text}");
     }
-    assert_eq!(refusal(&rule(&date("2014-01-16T01:00:00Z"))), Code::InvalidArgument);
-    assert_eq!(refusal(&rule(&date("tomorrow"))), Code::MalformedXML);
+    assert_eq!(error_code(&rule(&date("2014-01-16T01:00:00Z"))), Code::InvalidArgument);
+    assert_eq!(error_code(&rule(&date("tomorrow"))), Code::MalformedXML);
 }
 
 #[test]
-fn filters_name_what_a_rule_is_about() {
+fn filters_select_objects_by_prefix_tags_and_size() {
     let tag = |key, value| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>");
     let (larger, smaller) = (
         "<ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>",
         "<ObjectSizeLessThan>20</ObjectSizeLessThan>",
     );
-    // A filter, and which of these objects it is about: keys with sizes and tags.
+    // Each object is a key, a size and tags. Each case is a filter and whether it matches each object.
     let objects = [("a/1", 10, "x=1"), ("a/2", 15, "x=1&y=2"), ("b", 20, "x=2")];
     let cases = [
         (String::new(), [true, true, true]),
@@ -159,7 +160,7 @@ fn filters_name_what_a_rule_is_about() {
 }
 
 #[test]
-fn uploads_end_by_rules_of_their_own() {
+fn uploads_expire_only_by_abort_rules() {
     let abort =
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
     let rules = lifecycle(&format!(
@@ -174,22 +175,22 @@ fn uploads_end_by_rules_of_their_own() {
     let end = |key| rules.end(upload(key), DAY_MS).map(|(end, _)| end.ms());
     assert_eq!((end("a"), end("b")), (Some(JANUARY_15 + 3 * DAY_MS), None));
     let tag = "<Filter><Tag><Key>a</Key><Value/></Tag></Filter>";
-    assert_eq!(refusal(&rule(&format!("{tag}{abort}"))), Code::InvalidRequest);
+    assert_eq!(error_code(&rule(&format!("{tag}{abort}"))), Code::InvalidRequest);
 }
 
 #[test]
-fn rules_without_a_name_get_one_that_stays() {
+fn rules_without_an_id_get_a_stable_one() {
     let rules = configuration(&rule("<Prefix/><Expiration><Days>1</Days></Expiration>").repeat(2));
-    let kept = accept(rules.as_bytes()).unwrap();
-    assert_eq!(accept(rules.as_bytes()).unwrap(), kept);
-    assert_eq!(accept(kept.as_bytes()).unwrap(), kept);
-    let lifecycle = Lifecycle::parse(&kept).unwrap();
+    let stored = accept(rules.as_bytes()).unwrap();
+    assert_eq!(accept(rules.as_bytes()).unwrap(), stored);
+    assert_eq!(accept(stored.as_bytes()).unwrap(), stored);
+    let lifecycle = Lifecycle::parse(&stored).unwrap();
     let ids: Vec<&str> = lifecycle.rules().iter().map(|rule| rule.id.as_str()).collect();
     assert!(ids[0] != ids[1] && ids.iter().all(|id| id.len() == 32), "{ids:?}");
 }
 
 #[test]
-fn documents_that_s3_does_not_take_are_refused() {
+fn invalid_configurations_are_rejected_with_the_codes_of_s3() {
     let days = "<Expiration><Days>1</Days></Expiration>";
     let named = |id: &str| rule(&format!("<ID>{id}</ID><Prefix/>{days}"));
     let cases = [
@@ -236,14 +237,14 @@ fn documents_that_s3_does_not_take_are_refused() {
         ),
     ];
     for (rules, code) in cases {
-        assert_eq!(refusal(&rules), code, "{rules:.200}");
+        assert_eq!(error_code(&rules), code, "{rules:.200}");
     }
     assert!(accept(configuration(&named("").repeat(RULES_MAX)).as_bytes()).is_ok());
     assert_eq!(Lifecycle::parse("<LifecycleConfiguration/>"), None);
 }
 
 #[test]
-fn rules_about_versions_are_kept_and_end_no_object() {
+fn version_actions_are_stored_and_expire_no_current_object() {
     let all = [
         "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>",
         "<NoncurrentVersionTransition><NoncurrentDays>1</NoncurrentDays><StorageClass>GLACIER</StorageClass>\
@@ -251,9 +252,9 @@ fn rules_about_versions_are_kept_and_end_no_object() {
         "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>",
     ];
     for action in all {
-        let kept = accept(configuration(&rule(&format!("<Prefix/>{action}"))).as_bytes()).unwrap();
-        assert!(kept.contains(action), "{kept}");
-        let rules = Lifecycle::parse(&kept).unwrap();
+        let stored = accept(configuration(&rule(&format!("<Prefix/>{action}"))).as_bytes()).unwrap();
+        assert!(stored.contains(action), "{stored}");
+        let rules = Lifecycle::parse(&stored).unwrap();
         assert_eq!(
             (rules.rules().len(), rules.end(object("a", 1, &Tags::default()), DAY_MS)),
             (1, None)
@@ -261,7 +262,7 @@ fn rules_about_versions_are_kept_and_end_no_object() {
     }
 }
 
-/// The text is what commit 7128ff2 stores, including counts that it did not validate.
+/// The document is in the form that earlier releases stored, including counts that they did not validate.
 #[test]
 fn rules_stored_by_an_earlier_release_load_and_keep_their_form() {
     let stored = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned()
@@ -392,6 +393,6 @@ fn contradictory_transitions_are_rejected() {
         ),
         (transition(1, "GLACIER") + date, Code::InvalidRequest),
     ] {
-        assert_eq!(refusal(&rule(&format!("<Filter/>{actions}"))), code, "{actions}");
+        assert_eq!(error_code(&rule(&format!("<Filter/>{actions}"))), code, "{actions}");
     }
 }

@@ -3,13 +3,13 @@
 use super::action::{NoncurrentAge, TRANSITION_CLASSES, VersionActions, coldness};
 use super::document::{argument, midnight, request};
 use super::{Expiration, Rule};
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
 use crate::http::xml::{self, Element};
 
 const RETAINED_VERSIONS_MAX: usize = 100;
 
 /// `rule` is the part of `element` that is already parsed, and `path` locates it in error messages.
-pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<VersionActions, Fault> {
+pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<VersionActions, S3Error> {
     let markers = element.child("Expiration");
     let markers = markers.and_then(|expiration| expiration.boolean("ExpiredObjectDeleteMarker"));
     let mut actions = VersionActions {
@@ -52,7 +52,7 @@ pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<Versio
     Ok(actions)
 }
 
-fn check_current_order(actions: &VersionActions, expiration: Option<Expiration>) -> Result<(), Fault> {
+fn check_current_order(actions: &VersionActions, expiration: Option<Expiration>) -> Result<(), S3Error> {
     let limits = || actions.transitions.iter().map(|(limit, _)| *limit).chain(expiration);
     let has_days = limits().any(|limit| matches!(limit, Expiration::Days(_)));
     if has_days && limits().any(|limit| matches!(limit, Expiration::From(_))) {
@@ -76,7 +76,7 @@ fn check_order(
     mut transitions: Vec<(u64, &str)>,
     expiration: Option<u64>,
     [unit, action, expiration_action]: [&str; 3],
-) -> Result<(), Fault> {
+) -> Result<(), S3Error> {
     transitions.sort_by_key(|(_, class)| coldness(class));
     for ((earlier, warmer), (later, colder)) in transitions.iter().zip(transitions.iter().skip(1)) {
         if warmer == colder {
@@ -99,7 +99,7 @@ fn check_order(
     }
 }
 
-fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, Fault> {
+fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, S3Error> {
     let days = days(action, "NoncurrentDays")?.ok_or_else(|| xml::malformed(path, "NoncurrentDays is missing"))?;
     let retained = usize::try_from(action.integer("NewerNoncurrentVersions").unwrap_or(0)).ok();
     let retained = retained
@@ -112,12 +112,12 @@ fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, Fault> 
     Ok(NoncurrentAge { days, retained })
 }
 
-fn days(action: &Element, name: &'static str) -> Result<Option<u32>, Fault> {
+fn days(action: &Element, name: &'static str) -> Result<Option<u32>, S3Error> {
     let days = action.integer(name).map(u32::try_from).transpose();
     days.map_err(|_| argument(format!("'{name}' in a transition action must be nonnegative")))
 }
 
-fn storage_class(action: &Element, path: &str) -> Result<&'static str, Fault> {
+fn storage_class(action: &Element, path: &str) -> Result<&'static str, S3Error> {
     let given = action.text("StorageClass");
     let class = TRANSITION_CLASSES.into_iter().find(|class| Some(*class) == given);
     class.ok_or_else(|| {

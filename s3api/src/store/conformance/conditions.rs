@@ -1,8 +1,8 @@
-//! Conditions are judged in the same step that writes.
+//! Conditional writes, whose condition is evaluated atomically with the write.
 
 use futures_util::future::join_all;
 
-use super::{Bench, Finding, Suite, key, ok, refused, same};
+use super::{CaseResult, Fixture, Suite, fails, key, ok, same};
 use crate::error::StoreError;
 use crate::object::condition::{EtagSet, WriteCondition};
 use crate::object::{Etag, ObjectInfo};
@@ -12,107 +12,111 @@ const RACERS: usize = 8;
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("creation happens once", create).await;
-    suite.case("replacement names its victim", replace).await;
-    suite.case("deletion names its victim", delete).await;
-    suite.case("one racing creator wins", race).await;
-    suite.case("no increment is lost", count).await;
+    suite.case("conditional replacement", replace).await;
+    suite.case("conditional deletion", delete).await;
+    suite.case("one racing creator wins", concurrent_creation).await;
+    suite.case("no increment is lost", concurrent_increments).await;
 }
 
-async fn create<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    ok("create", bench.put_if("a", "1", WriteCondition::create()).await)?;
-    let again = bench.put_if("a", "2", WriteCondition::create()).await;
-    refused("create again", again, &StoreError::PreconditionFailed)?;
-    same("bytes", ok("read", bench.get("a").await)?, b"1".to_vec())?;
-    ok("delete", bench.delete("a").await)?;
+async fn create<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    ok("create", fixture.put_if("a", "1", WriteCondition::create()).await)?;
+    let again = fixture.put_if("a", "2", WriteCondition::create()).await;
+    fails("create again", again, &StoreError::PreconditionFailed)?;
+    same("bytes", ok("read", fixture.get("a").await)?, b"1".to_vec())?;
+    ok("delete", fixture.delete("a").await)?;
     ok(
         "create after deleting",
-        bench.put_if("a", "3", WriteCondition::create()).await,
+        fixture.put_if("a", "3", WriteCondition::create()).await,
     )?;
-    let etag = ok("head", bench.store.head_object(&bench.bucket, &key("a")).await)?.etag;
+    let etag = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?.etag;
     let unless = |etag| WriteCondition {
         if_match: None,
         if_none_match: Some(EtagSet::Of(vec![etag])),
     };
-    let same_tag = bench.put_if("a", "4", unless(etag)).await;
-    refused("write unless it is this one", same_tag, &StoreError::PreconditionFailed)?;
+    let same_tag = fixture.put_if("a", "4", unless(etag)).await;
+    fails(
+        "If-None-Match with the same ETag",
+        same_tag,
+        &StoreError::PreconditionFailed,
+    )?;
     ok(
-        "write unless it is another one",
-        bench.put_if("a", "5", unless(Etag::parse("other"))).await,
+        "If-None-Match with another ETag",
+        fixture.put_if("a", "5", unless(Etag::parse("other"))).await,
     )
     .map(|_| ())
 }
 
-async fn replace<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn replace<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let any = WriteCondition {
         if_match: Some(EtagSet::Any),
         if_none_match: None,
     };
-    refused(
-        "replace nothing",
-        bench.put_if("a", "0", any.clone()).await,
+    fails(
+        "replace a missing key",
+        fixture.put_if("a", "0", any.clone()).await,
         &StoreError::NoSuchKey,
     )?;
-    let first = ok("write", bench.put("a", "1").await)?.etag;
+    let first = ok("write", fixture.put("a", "1").await)?.etag;
     let second = ok(
         "replace",
-        bench.put_if("a", "2", WriteCondition::replace(first.clone())).await,
+        fixture.put_if("a", "2", WriteCondition::replace(first.clone())).await,
     )?
     .etag;
-    let stale = bench.put_if("a", "3", WriteCondition::replace(first)).await;
-    refused("replace what was replaced", stale, &StoreError::PreconditionFailed)?;
-    ok("replace anything", bench.put_if("a", "4", any).await)?;
-    ok("delete", bench.delete("a").await)?;
-    let gone = bench.put_if("a", "5", WriteCondition::replace(second)).await;
-    refused("replace what was deleted", gone, &StoreError::NoSuchKey)?;
-    refused("read", bench.get("a").await, &StoreError::NoSuchKey)
+    let stale = fixture.put_if("a", "3", WriteCondition::replace(first)).await;
+    fails("replace with a stale ETag", stale, &StoreError::PreconditionFailed)?;
+    ok("replace with *", fixture.put_if("a", "4", any).await)?;
+    ok("delete", fixture.delete("a").await)?;
+    let gone = fixture.put_if("a", "5", WriteCondition::replace(second)).await;
+    fails("replace a deleted object", gone, &StoreError::NoSuchKey)?;
+    fails("read", fixture.get("a").await, &StoreError::NoSuchKey)
 }
 
-async fn delete<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    let delete = |condition| bench.delete_if("a", condition);
+async fn delete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    let delete = |condition| fixture.delete_if("a", condition);
     let any = WriteCondition {
         if_match: Some(EtagSet::Any),
         if_none_match: None,
     };
     let other = || WriteCondition::replace(Etag::parse("other"));
-    refused(
-        "delete a version of nothing",
+    fails(
+        "delete a missing key by ETag",
         delete(other()).await,
         &StoreError::NoSuchKey,
     )?;
-    refused(
-        "delete anything of nothing",
+    fails(
+        "delete a missing key with *",
         delete(any.clone()).await,
         &StoreError::NoSuchKey,
     )?;
-    ok("delete nothing", delete(WriteCondition::none()).await)?;
-    let etag = ok("write", bench.put("a", "1").await)?.etag;
-    refused(
+    ok("delete a missing key", delete(WriteCondition::none()).await)?;
+    let etag = ok("write", fixture.put("a", "1").await)?.etag;
+    fails(
         "delete another version",
         delete(other()).await,
         &StoreError::PreconditionFailed,
     )?;
-    same("bytes", ok("read", bench.get("a").await)?, b"1".to_vec())?;
+    same("bytes", ok("read", fixture.get("a").await)?, b"1".to_vec())?;
     let this = || WriteCondition::replace(etag.clone());
     ok("delete this version", delete(this()).await)?;
-    refused("read", bench.get("a").await, &StoreError::NoSuchKey)?;
-    refused("delete it once more", delete(this()).await, &StoreError::NoSuchKey)?;
-    ok("write", bench.put("a", "2").await)?;
-    ok("delete anything", delete(any).await)
+    fails("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    fails("delete it once more", delete(this()).await, &StoreError::NoSuchKey)?;
+    ok("write", fixture.put("a", "2").await)?;
+    ok("delete with *", delete(any).await)
 }
 
-async fn race<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    let create = |racer: usize| bench.put_if("a", format!("racer {racer}"), WriteCondition::create());
+async fn concurrent_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    let create = |racer: usize| fixture.put_if("a", format!("racer {racer}"), WriteCondition::create());
     let results = join_all((0..RACERS).map(create)).await;
     let winners = results.iter().filter(|result| result.is_ok()).count();
-    // A racer may be told that its outcome is unknown; then it may have won without a word.
+    // A writer whose outcome is unknown may still have won.
     let unknown = results.iter().filter(|result| is_unknown(result)).count();
     let losers = results
         .iter()
         .filter(|result| **result == Err(StoreError::PreconditionFailed))
         .count();
-    same("every racer has a proper answer", winners + unknown + losers, RACERS)?;
+    same("every racer has a valid result", winners + unknown + losers, RACERS)?;
     same("at most one wins", winners <= 1 && winners + unknown >= 1, true)?;
-    let left = ok("read", bench.get("a").await)?;
+    let left = ok("read", fixture.get("a").await)?;
     let winner = results
         .iter()
         .position(Result::is_ok)
@@ -131,30 +135,30 @@ fn is_unknown(result: &Result<ObjectInfo, StoreError>) -> bool {
     )
 }
 
-async fn count<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn concurrent_increments<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     const ROUNDS: usize = 5;
-    ok("write", bench.put("a", "0").await)?;
+    ok("write", fixture.put("a", "0").await)?;
     let increments = join_all((0..RACERS).map(|_| async {
         let mut done = 0;
         while done < ROUNDS {
-            done += usize::from(increment(&bench).await?);
+            done += usize::from(increment(&fixture).await?);
         }
         Ok::<usize, String>(done)
     }));
     let done: usize = increments.await.into_iter().sum::<Result<usize, String>>()?;
-    let left = ok("read", bench.get("a").await)?;
-    // Increments with an unknown outcome are tried again and may count twice, so the sum is a lower bound.
+    let left = ok("read", fixture.get("a").await)?;
+    // An increment with an unknown outcome is retried and may apply twice, so `done` is only a lower bound.
     let left: usize = ok("parse", String::from_utf8_lossy(&left).parse())?;
-    same("increments that are left", left >= done, true)
+    same("no increment is lost", left >= done, true)
 }
 
-/// One optimistic increment; `false` if somebody else was faster.
-async fn increment<S: ObjectStore>(bench: &Bench<'_, S>) -> Result<bool, String> {
-    let reader = ok("open", bench.store.get_object(&bench.bucket, &key("a")).await)?;
+/// Attempts one compare-and-swap increment. Returns `false` if it lost a race or its outcome is unknown.
+async fn increment<S: ObjectStore>(fixture: &Fixture<'_, S>) -> Result<bool, String> {
+    let reader = ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
     let (etag, size) = (reader.info().etag.clone(), reader.info().size);
     let bytes = ok("read", super::read(reader, 0..size).await)?;
     let number: usize = ok("parse", String::from_utf8_lossy(&bytes).parse())?;
-    match bench
+    match fixture
         .put_if("a", (number + 1).to_string(), WriteCondition::replace(etag))
         .await
     {

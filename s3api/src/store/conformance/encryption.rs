@@ -1,9 +1,9 @@
-//! Encrypted objects: what is stored is not what was written, and with their key they are read like others.
+//! Encrypted objects are stored as ciphertext, and can be read and copied with their key.
 
 use std::ops::Range;
 
-use super::multipart::name;
-use super::{Bench, Finding, Suite, key, ok, pattern, read, same, same_bytes};
+use super::multipart::completion_of;
+use super::{CaseResult, Fixture, Suite, key, ok, pattern, read, same, same_bytes};
 use crate::body::Body;
 use crate::encryption::{BodyKey, DEFAULT_KEY, Method, Seal};
 use crate::error::StoreError;
@@ -12,7 +12,7 @@ use crate::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
 use crate::store::annotations::AnnotationDirective;
 use crate::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PutObject};
 
-/// Sizes that travel in a row, and in several blocks.
+/// Object sizes that cover inline storage and several blocks.
 const SIZES: [usize; 3] = [0, 100, (2 << 20) + 17];
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
@@ -20,7 +20,7 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("encrypted parts are stored unreadable", parts).await;
 }
 
-impl<S: ObjectStore> Bench<'_, S> {
+impl<S: ObjectStore> Fixture<'_, S> {
     async fn seal(&self, metadata: &mut Metadata) -> Result<BodyKey, String> {
         let found = ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
         let wrapping = found.ok_or("every cluster has a default key")?;
@@ -29,7 +29,7 @@ impl<S: ObjectStore> Bench<'_, S> {
         Ok(key)
     }
 
-    /// What is read with the key that stands beside the object.
+    /// Opens an object and, if it is encrypted, unlocks it with the key from its metadata.
     async fn open(&self, name: &str) -> Result<S::Reader, String> {
         let mut reader = ok("open", self.store.get_object(&self.bucket, &key(name)).await)?;
         if let Some(seal) = ok("its encryption", Seal::of(&reader.info().metadata))? {
@@ -39,7 +39,7 @@ impl<S: ObjectStore> Bench<'_, S> {
         Ok(reader)
     }
 
-    async fn unlocked(&self, name: &str, range: Range<usize>) -> Result<Vec<u8>, String> {
+    async fn read_decrypted(&self, name: &str, range: Range<usize>) -> Result<Vec<u8>, String> {
         let range = range.start as u64..range.end as u64;
         ok("read", read(self.open(name).await?, range).await)
     }
@@ -63,69 +63,76 @@ impl<S: ObjectStore> Bench<'_, S> {
             .await
     }
 
-    /// Checks what is stored under `name`, and copies of it.
-    async fn check(&self, name: &str, bytes: &[u8], ranges: &[Range<usize>]) -> Finding {
+    /// Checks that the object `name` is stored encrypted, and that reads and copies return the plaintext `bytes`.
+    async fn check(&self, name: &str, bytes: &[u8], ranges: &[Range<usize>]) -> CaseResult {
         let stored = ok("read without the key", self.get(name).await)?;
         same("the stored size", stored.len(), bytes.len())?;
         if bytes.len() > 16 {
-            same("the stored bytes are the plain ones", stored == bytes, false)?;
+            same("stored as plaintext", stored == bytes, false)?;
         }
-        same_bytes("with the key", &self.unlocked(name, 0..bytes.len()).await?, bytes)?;
+        same_bytes("with the key", &self.read_decrypted(name, 0..bytes.len()).await?, bytes)?;
         for range in ranges {
-            let part = self.unlocked(name, range.clone()).await?;
+            let part = self.read_decrypted(name, range.clone()).await?;
             same_bytes("a range", &part, &bytes[range.clone()])?;
         }
         let source = self.open(name).await?;
         let metadata = source.info().metadata.clone();
-        let seal = ok("its encryption", Seal::of(&metadata))?.ok_or("it says that it is encrypted")?;
+        let seal = ok("its encryption", Seal::of(&metadata))?.ok_or("the object must be encrypted")?;
         let same_key = ok("its key", seal.open(self.store, None).await)?;
-        ok("copy as it is", self.copy(source, metadata, Some(same_key)).await)?;
-        same_bytes("the copy", &self.unlocked("copy", 0..bytes.len()).await?, bytes)?;
+        ok(
+            "copy with the same key",
+            self.copy(source, metadata, Some(same_key)).await,
+        )?;
+        same_bytes("the copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
         let mut other = Metadata::default();
         let other_key = self.seal(&mut other).await?;
         let copied = self.copy(self.open(name).await?, other, Some(other_key)).await;
         ok("copy with another key", copied)?;
-        same_bytes("that copy", &self.unlocked("copy", 0..bytes.len()).await?, bytes)?;
+        same_bytes("that copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
         let plain = self.copy(self.open(name).await?, Metadata::default(), None).await;
         ok("copy without encryption", plain)?;
         same_bytes("the plain copy", &ok("read", self.get("copy").await)?, bytes)
     }
 }
 
-async fn objects<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     for size in SIZES {
         let bytes = pattern(size, 5);
-        let plain = ok("write it plainly", bench.put("plain", bytes.clone()).await)?;
+        let plain = ok("write unencrypted", fixture.put("plain", bytes.clone()).await)?;
         let mut put = PutObject::default();
-        let body_key = bench.seal(&mut put.metadata).await?;
+        let body_key = fixture.seal(&mut put.metadata).await?;
         let body = Body::from_bytes(bytes.clone()).encrypted(Some(&body_key));
-        let (store, origin) = (bench.store, &bench.origin);
-        let made = ok(
+        let (store, origin) = (fixture.store, &fixture.origin);
+        let written = ok(
             "write",
-            store.put_object(origin, &bench.bucket, &key("a"), put, body).await,
+            store.put_object(origin, &fixture.bucket, &key("a"), put, body).await,
         )?;
-        same("size", made.size, plain.size)?;
-        same("the tag is that of the plain bytes", made.etag, plain.etag)?;
-        same("the checksum is that of the plain bytes", made.checksum, plain.checksum)?;
+        same("size", written.size, plain.size)?;
+        same("ETag of the plaintext", written.etag, plain.etag)?;
+        same("checksum of the plaintext", written.checksum, plain.checksum)?;
         let ranges = [size / 3..size / 2, size.saturating_sub(1)..size];
-        bench.check("a", &bytes, &ranges).await?;
+        fixture.check("a", &bytes, &ranges).await?;
     }
     Ok(())
 }
 
-async fn parts<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn parts<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let mut new = NewUpload::default();
-    bench.seal(&mut new.metadata).await?;
-    let upload = ok("begin", bench.begin("a", new).await)?;
-    let cut = usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + 5;
-    let bytes = pattern(cut + 1000, 7);
-    let first = bench.part("a", &upload, 1, bytes[..cut].to_vec()).await;
-    let last = bench.part("a", &upload, 2, bytes[cut..].to_vec()).await;
+    fixture.seal(&mut new.metadata).await?;
+    let upload = ok("initiate", fixture.initiate("a", new).await)?;
+    let first_size = usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + 5;
+    let bytes = pattern(first_size + 1000, 7);
+    let first = fixture.part("a", &upload, 1, bytes[..first_size].to_vec()).await;
+    let last = fixture.part("a", &upload, 2, bytes[first_size..].to_vec()).await;
     let (first, last) = (ok("store a part", first)?, ok("store the last part", last)?);
-    let completion = name(&[&first, &last]);
-    let made = bench.complete("a", &upload, completion, WriteCondition::none()).await;
-    ok("complete", made)?;
-    bench
-        .check("a", &bytes, &[3..20, cut - 10..cut + 10, cut + 1..cut + 2])
+    let completion = completion_of(&[&first, &last]);
+    let written = fixture.complete("a", &upload, completion, WriteCondition::none()).await;
+    ok("complete", written)?;
+    fixture
+        .check(
+            "a",
+            &bytes,
+            &[3..20, first_size - 10..first_size + 10, first_size + 1..first_size + 2],
+        )
         .await
 }

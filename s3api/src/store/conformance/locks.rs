@@ -1,7 +1,7 @@
 //! Object Lock, and the rules for changing the versioning state.
 
 use super::version_helpers::id_of;
-use super::{Bench, Finding, Suite, key, ok, read, refused, same};
+use super::{CaseResult, Fixture, Suite, fails, key, ok, read, same};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -26,10 +26,10 @@ pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("locks legal hold", legal_hold).await;
     suite.case("locks default", default_retention).await;
     suite.case("locks annotations", annotations).await;
-    // Its bucket cannot be emptied.
+    // This case skips the cleanup, because its bucket cannot be emptied.
     let case = "locks compliance";
-    let finding = async { compliance(suite.bench(case).await?).await }.await;
-    suite.record(case, finding);
+    let result = async { compliance(suite.fixture(case).await?).await }.await;
+    suite.record(case, result);
 }
 
 fn retention(mode: Mode, until_ms: u64) -> Option<Retention> {
@@ -52,8 +52,8 @@ fn metadata_with(lock: Lock) -> Metadata {
     metadata
 }
 
-impl<S: ObjectStore> Bench<'_, S> {
-    async fn enable_lock(&self, default_retention: Option<DefaultRetention>) -> Finding {
+impl<S: ObjectStore> Fixture<'_, S> {
+    async fn enable_lock(&self, default_retention: Option<DefaultRetention>) -> CaseResult {
         self.set_versioning(Versioning::Enabled).await?;
         let document = ObjectLock { default_retention }.document();
         ok(
@@ -87,29 +87,29 @@ impl<S: ObjectStore> Bench<'_, S> {
     }
 }
 
-async fn settings<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let invalid = |what: &str, result| match result {
         Err(StoreError::InvalidBucketState(_)) => Ok(()),
         other => Err(format!("{what}: expected InvalidBucketState, got {other:?}")),
     };
-    let lock = || bench.set(Setting::ObjectLock, Some(ObjectLock::default().document()));
+    let lock = || fixture.set(Setting::ObjectLock, Some(ObjectLock::default().document()));
     invalid("lock without versioning", lock().await)?;
-    bench.set_versioning(Versioning::Suspended).await?;
+    fixture.set_versioning(Versioning::Suspended).await?;
     invalid("lock while suspended", lock().await)?;
-    invalid("remove versioning", bench.set(Setting::Versioning, None).await)?;
-    bench.enable_lock(None).await?;
+    invalid("remove versioning", fixture.set(Setting::Versioning, None).await)?;
+    fixture.enable_lock(None).await?;
     invalid(
         "suspend",
-        bench.set(Setting::Versioning, Versioning::Suspended.document()).await,
+        fixture.set(Setting::Versioning, Versioning::Suspended.document()).await,
     )?;
-    invalid("remove the lock", bench.set(Setting::ObjectLock, None).await)
+    invalid("remove the lock", fixture.set(Setting::ObjectLock, None).await)
 }
 
 /// A locked version can get new annotations, but keeps those that it has.
-async fn annotations<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.enable_lock(None).await?;
-    let version = &bench.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
-    let (store, origin, bucket, key) = (bench.store, &bench.origin, &bench.bucket, &key("key"));
+async fn annotations<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.enable_lock(None).await?;
+    let version = &fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
+    let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
     let (object, name) = (
         ObjectVersion { key, version },
         &ok("name", AnnotationName::parse("note"))?,
@@ -126,16 +126,16 @@ async fn annotations<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
 
     ok("delete a missing annotation", delete(Bypass::None).await)?;
     ok("add", put("one", Bypass::None).await)?;
-    refused("replace", put("two", Bypass::None).await, LOCKED)?;
-    refused("delete", delete(Bypass::None).await, LOCKED)?;
+    fails("replace", put("two", Bypass::None).await, LOCKED)?;
+    fails("delete", delete(Bypass::None).await, LOCKED)?;
     let replaced = store.put_annotation(origin, bucket, key, request(), Body::from_bytes("two"));
-    refused("replace without a version ID", replaced.await, LOCKED)?;
+    fails("replace without a version ID", replaced.await, LOCKED)?;
     let deleted = store.delete_annotation(origin, bucket, key, name, WriteCondition::none());
-    refused("delete without a version ID", deleted.await, LOCKED)?;
+    fails("delete without a version ID", deleted.await, LOCKED)?;
 
-    ok("hold", bench.change_lock(None, LockChange::LegalHold(true)).await)?;
-    refused("replace under a hold", put("two", Bypass::Governance).await, LOCKED)?;
-    refused("delete under a hold", delete(Bypass::Governance).await, LOCKED)?;
+    ok("hold", fixture.change_lock(None, LockChange::LegalHold(true)).await)?;
+    fails("replace under a hold", put("two", Bypass::Governance).await, LOCKED)?;
+    fails("delete under a hold", delete(Bypass::Governance).await, LOCKED)?;
     let text = ok("get", store.get_annotation(bucket, key, name).await)?;
     same(
         "annotation after rejected changes",
@@ -143,30 +143,30 @@ async fn annotations<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
         Ok("one".into()),
     )?;
 
-    ok("release", bench.change_lock(None, LockChange::LegalHold(false)).await)?;
+    ok("release", fixture.change_lock(None, LockChange::LegalHold(false)).await)?;
     ok("replace with bypass", put("two", Bypass::Governance).await)?;
     ok("delete with bypass", delete(Bypass::Governance).await)?;
     ok("add again", put("three", Bypass::None).await)?;
     let expired = LockChange::Retention(retention(Mode::Governance, PAST_MS), Bypass::Governance);
-    ok("end the retention", bench.change_lock(None, expired).await)?;
+    ok("end the retention", fixture.change_lock(None, expired).await)?;
     ok("delete after the retention", delete(Bypass::None).await)
 }
 
-async fn governance<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.enable_lock(None).await?;
-    let id = bench.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
-    let marker = bench.create_marker("key").await?;
-    refused("delete", bench.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
-    let change = |retention, bypass| bench.change_lock(Some(&id), LockChange::Retention(retention, bypass));
+async fn governance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.enable_lock(None).await?;
+    let id = fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
+    let marker = fixture.create_marker("key").await?;
+    fails("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+    let change = |retention, bypass| fixture.change_lock(Some(&id), LockChange::Retention(retention, bypass));
     let (shorter, longer) = (
         retained(Mode::Governance, FUTURE_MS),
         retained(Mode::Governance, FUTURE_MS + 1),
     );
     same("extend", change(longer.retention, Bypass::None).await, Ok(longer))?;
     for wanted in [shorter.retention, None, retention(Mode::Compliance, FUTURE_MS + 2)] {
-        refused("change without bypass", change(wanted, Bypass::None).await, LOCKED)?;
+        fails("change without bypass", change(wanted, Bypass::None).await, LOCKED)?;
     }
-    same("lock after rejected changes", bench.lock_of(&id).await?, longer)?;
+    same("lock after rejected changes", fixture.lock_of(&id).await?, longer)?;
     same(
         "shorten with bypass",
         change(shorter.retention, Bypass::Governance).await,
@@ -174,110 +174,110 @@ async fn governance<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
     )?;
     ok(
         "delete the marker",
-        bench.remove("key", Some(&marker), Bypass::None).await,
+        fixture.remove("key", Some(&marker), Bypass::None).await,
     )?;
     ok(
         "delete with bypass",
-        bench.remove("key", Some(&id), Bypass::Governance).await,
+        fixture.remove("key", Some(&id), Bypass::Governance).await,
     )?;
-    refused(
+    fails(
         "lock a deleted version",
         change(longer.retention, Bypass::None).await,
         &StoreError::NoSuchVersion,
     )
 }
 
-async fn compliance<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.enable_lock(None).await?;
-    let expired = bench.put_locked(retained(Mode::Compliance, PAST_MS)).await?;
+async fn compliance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.enable_lock(None).await?;
+    let expired = fixture.put_locked(retained(Mode::Compliance, PAST_MS)).await?;
     ok(
         "delete after the retention",
-        bench.remove("key", Some(&expired), Bypass::None).await,
+        fixture.remove("key", Some(&expired), Bypass::None).await,
     )?;
-    let id = bench.put_locked(retained(Mode::Compliance, FUTURE_MS)).await?;
-    refused(
+    let id = fixture.put_locked(retained(Mode::Compliance, FUTURE_MS)).await?;
+    fails(
         "delete with bypass",
-        bench.remove("key", Some(&id), Bypass::Governance).await,
+        fixture.remove("key", Some(&id), Bypass::Governance).await,
         LOCKED,
     )?;
-    let change = |retention| bench.change_lock(None, LockChange::Retention(retention, Bypass::Governance));
+    let change = |retention| fixture.change_lock(None, LockChange::Retention(retention, Bypass::Governance));
     for wanted in [
         None,
         retention(Mode::Compliance, FUTURE_MS - 1),
         retention(Mode::Governance, FUTURE_MS + 1),
     ] {
-        refused("weaken with bypass", change(wanted).await, LOCKED)?;
+        fails("weaken with bypass", change(wanted).await, LOCKED)?;
     }
     let longer = retained(Mode::Compliance, FUTURE_MS + 1);
     same("extend", change(longer.retention).await, Ok(longer))
 }
 
-async fn legal_hold<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.enable_lock(None).await?;
+async fn legal_hold<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.enable_lock(None).await?;
     let held = Lock {
         retention: None,
         legal_hold: true,
     };
-    let completed = id_of(&bench.put_in_one_part("key", metadata_with(held)).await?)?;
-    let plain = bench.put_locked(Lock::default()).await?;
+    let completed = id_of(&fixture.put_in_one_part("key", metadata_with(held)).await?)?;
+    let plain = fixture.put_locked(Lock::default()).await?;
     same(
         "hold the current version",
-        bench.change_lock(None, LockChange::LegalHold(true)).await,
+        fixture.change_lock(None, LockChange::LegalHold(true)).await,
         Ok(held),
     )?;
-    let copy = ok("copy", bench.copy_by_id("key", &plain, "copy").await)?;
+    let copy = ok("copy", fixture.copy_by_id("key", &plain, "copy").await)?;
     same("lock of a copy", Lock::of(&copy.metadata), Lock::default())?;
     for id in [&completed, &plain] {
-        refused(
+        fails(
             "delete with bypass",
-            bench.remove("key", Some(id), Bypass::Governance).await,
+            fixture.remove("key", Some(id), Bypass::Governance).await,
             LOCKED,
         )?;
         same(
             "release",
-            bench.change_lock(Some(id), LockChange::LegalHold(false)).await,
+            fixture.change_lock(Some(id), LockChange::LegalHold(false)).await,
             Ok(Lock::default()),
         )?;
         ok(
             "delete after the release",
-            bench.remove("key", Some(id), Bypass::None).await,
+            fixture.remove("key", Some(id), Bypass::None).await,
         )?;
     }
     Ok(())
 }
 
-async fn default_retention<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.enable_lock(None).await?;
-    let earlier = bench.put_locked(Lock::default()).await?;
+async fn default_retention<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.enable_lock(None).await?;
+    let earlier = fixture.put_locked(Lock::default()).await?;
     let default = DefaultRetention {
         mode: Mode::Governance,
         period: Period::Days(2),
     };
-    bench.enable_lock(Some(default)).await?;
+    fixture.enable_lock(Some(default)).await?;
     same(
         "lock of an earlier version",
-        bench.lock_of(&earlier).await?,
+        fixture.lock_of(&earlier).await?,
         Lock::default(),
     )?;
     let explicit = retained(Mode::Governance, FUTURE_MS);
-    let version = &bench.put_locked(explicit).await?;
-    same("explicit retention", bench.lock_of(version).await?, explicit)?;
+    let version = &fixture.put_locked(explicit).await?;
+    same("explicit retention", fixture.lock_of(version).await?, explicit)?;
     let object = ObjectVersion {
         key: &key("key"),
         version,
     };
-    let restore = bench
+    let restore = fixture
         .store
-        .restore_version(&bench.origin, &bench.bucket, object, WriteCondition::none());
+        .restore_version(&fixture.origin, &fixture.bucket, object, WriteCondition::none());
     let written = [
         ok("restore", restore.await)?,
-        ok("put", bench.put("key", "text").await)?,
-        ok("copy", bench.copy_by_id("key", version, "key").await)?,
-        bench.put_in_one_part("key", Metadata::default()).await?,
+        ok("put", fixture.put("key", "text").await)?,
+        ok("copy", fixture.copy_by_id("key", version, "key").await)?,
+        fixture.put_in_one_part("key", Metadata::default()).await?,
     ];
     for info in written {
         let id = id_of(&info)?;
-        let got = bench
+        let got = fixture
             .lock_of(&id)
             .await?
             .retention
@@ -289,7 +289,7 @@ async fn default_retention<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
             (got.mode, offset_ms < 3_600_000),
             (default.mode, true),
         )?;
-        refused("delete", bench.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+        fails("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
     }
     Ok(())
 }

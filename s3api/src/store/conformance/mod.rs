@@ -1,7 +1,7 @@
-//! What any implementation of [`ObjectStore`] must pass: run it over the store in memory, over one node, over a cluster.
+//! The conformance suite, which every [`ObjectStore`] must pass, whether it is in memory, on one node or on a cluster.
 //!
-//! [`run_all`] works in buckets of its own, named `conformance-…`, and deletes what it made. It needs nothing but an
-//! empty-handed caller: a key that the store lets create buckets. Cases do not depend on time or on each other.
+//! [`run_all`] creates a bucket named `conformance-…` for each case and deletes it afterwards. It needs only an access
+//! key that may create buckets. The cases do not depend on timing or on each other.
 
 mod annotations;
 mod buckets;
@@ -31,17 +31,17 @@ use crate::object::condition::WriteCondition;
 use crate::object::lock::Bypass;
 use crate::object::{ObjectInfo, ObjectKey};
 
-/// A promise that a store did not keep.
+/// A guarantee that a store violated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{case}: {what}")]
 pub struct Violation {
-    /// The case that found it.
+    /// The name of the failed case.
     pub case: &'static str,
-    /// What was expected and what was seen.
+    /// The failed step, with the expected and the actual result.
     pub what: String,
 }
 
-/// Runs every case on `store` as `caller` and tells which promises were broken.
+/// Runs the cases that apply to every store, with the access key `caller`, and returns the violations.
 pub async fn run_all<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Violation> {
     let mut suite = Suite {
         store,
@@ -77,8 +77,8 @@ pub async fn run_versioning<S: ObjectStore>(store: &S, caller: &AccessKey) -> Ve
     suite.violations
 }
 
-/// What a case found out; the text says what went wrong.
-type Finding = Result<(), String>;
+/// The result of a case. An error describes the step that failed.
+type CaseResult = Result<(), String>;
 
 struct Suite<'s, S> {
     store: &'s S,
@@ -86,38 +86,42 @@ struct Suite<'s, S> {
     violations: Vec<Violation>,
 }
 
-/// The surroundings of one case: a store and an empty bucket.
-struct Bench<'s, S> {
+/// The store and the initially empty bucket on which one case runs.
+struct Fixture<'s, S> {
     store: &'s S,
     origin: Origin,
     bucket: BucketInfo,
 }
 
 impl<'s, S: ObjectStore> Suite<'s, S> {
-    /// Runs one case in a bucket of its own.
-    async fn case<F: Future<Output = Finding>>(&mut self, case: &'static str, run: impl FnOnce(Bench<'s, S>) -> F) {
-        let finding = match self.bench(case).await {
-            Ok(bench) => {
-                let clean = Bench {
-                    store: bench.store,
-                    origin: bench.origin.clone(),
-                    bucket: bench.bucket.clone(),
+    /// Runs one case in a new bucket, which is named after the case, and deletes the bucket afterwards.
+    async fn case<F: Future<Output = CaseResult>>(
+        &mut self,
+        case: &'static str,
+        run: impl FnOnce(Fixture<'s, S>) -> F,
+    ) {
+        let result = match self.fixture(case).await {
+            Ok(fixture) => {
+                let clean = Fixture {
+                    store: fixture.store,
+                    origin: fixture.origin.clone(),
+                    bucket: fixture.bucket.clone(),
                 };
-                let finding = run(bench).await;
+                let result = run(fixture).await;
                 let cleaned = clean.clear().await;
-                finding.and(cleaned)
+                result.and(cleaned)
             }
             Err(what) => Err(what),
         };
-        self.record(case, finding);
+        self.record(case, result);
     }
 
-    fn record(&mut self, case: &'static str, finding: Finding) {
+    fn record(&mut self, case: &'static str, result: CaseResult) {
         self.violations
-            .extend(finding.err().map(|what| Violation { case, what }));
+            .extend(result.err().map(|what| Violation { case, what }));
     }
 
-    async fn bench(&self, case: &str) -> Result<Bench<'s, S>, String> {
+    async fn fixture(&self, case: &str) -> Result<Fixture<'s, S>, String> {
         let name = BucketName::parse(&format!("conformance-{}", case.replace(' ', "-")));
         let name = name.map_err(|error| format!("{case}: {error}"))?;
         let origin = Origin {
@@ -125,7 +129,7 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
             invocation: None,
         };
         let bucket = ok("create the bucket", self.store.create_bucket(&origin, &name).await)?;
-        Ok(Bench {
+        Ok(Fixture {
             store: self.store,
             origin,
             bucket,
@@ -133,7 +137,7 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
     }
 }
 
-impl<S: ObjectStore> Bench<'_, S> {
+impl<S: ObjectStore> Fixture<'_, S> {
     async fn put(&self, name: &str, bytes: impl Into<Bytes>) -> Result<ObjectInfo, StoreError> {
         self.put_if(name, bytes, WriteCondition::none()).await
     }
@@ -169,7 +173,7 @@ impl<S: ObjectStore> Bench<'_, S> {
             .await
     }
 
-    /// All keys of the bucket, by scans of `limit` entries.
+    /// All keys that start with `prefix`, listed by scans of `limit` entries.
     async fn keys(&self, prefix: &str, limit: usize) -> Result<Vec<String>, StoreError> {
         let (mut keys, mut from) = (Vec::new(), Bound::Unbounded);
         loop {
@@ -192,29 +196,34 @@ impl<S: ObjectStore> Bench<'_, S> {
         }
     }
 
-    /// Empties and deletes the bucket, unless the case did so itself.
-    async fn clear(&self) -> Finding {
+    /// Empties and deletes the bucket, unless the case has already deleted it.
+    async fn clear(&self) -> CaseResult {
         let left = match self.versions("", 1000).await {
             Err(StoreError::NoSuchBucket) => return Ok(()),
-            left => ok("list what is left", left)?,
+            left => ok("list remaining versions", left)?,
         };
         for listed in left {
             let deleted = self
                 .remove(listed.key.as_str(), Some(&listed.version), Bypass::Governance)
                 .await;
-            ok("delete what is left", deleted)?;
+            ok("delete remaining versions", deleted)?;
         }
         let all = UploadScan {
             prefix: String::new(),
             from: UploadBound::Key(Bound::Unbounded),
             limit: 1000,
         };
-        for upload in ok("list uploads left", self.store.scan_uploads(&self.bucket, all).await)?.entries {
+        for upload in ok(
+            "list remaining uploads",
+            self.store.scan_uploads(&self.bucket, all).await,
+        )?
+        .entries
+        {
             let aborted = self
                 .store
                 .abort_upload(&self.origin, &self.bucket, &upload.key, &upload.id)
                 .await;
-            ok("abort what is left", aborted)?;
+            ok("abort remaining uploads", aborted)?;
         }
         match self.store.delete_bucket(&self.origin, &self.bucket).await {
             Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
@@ -226,13 +235,13 @@ impl<S: ObjectStore> Bench<'_, S> {
 async fn read(reader: impl ObjectReader, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
     let mut stream = reader.read(range);
     let mut bytes = Vec::new();
-    while let Some(piece) = stream.next().await {
-        bytes.extend_from_slice(&piece?);
+    while let Some(chunk) = stream.next().await {
+        bytes.extend_from_slice(&chunk?);
     }
     Ok(bytes)
 }
 
-/// Bytes that differ from place to place, so that mixed-up blocks show.
+/// Bytes that vary with their offset, so that misordered blocks are detected.
 fn pattern(len: usize, seed: u8) -> Vec<u8> {
     let byte = |index: usize| u8::try_from((index ^ (index >> 8) ^ (index >> 16)) & 0xff).unwrap_or(0) ^ seed;
     (0..len).map(byte).collect()
@@ -242,11 +251,13 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).expect("the suite uses valid keys")
 }
 
+/// Checks that the step `what` succeeded, and returns its value.
 fn ok<T, E: Debug>(what: &str, result: Result<T, E>) -> Result<T, String> {
     result.map_err(|error| format!("{what}: {error:?}"))
 }
 
-fn refused<T: Debug>(what: &str, result: Result<T, StoreError>, wanted: &StoreError) -> Finding {
+/// Checks that the step `what` failed with the error `wanted`.
+fn fails<T: Debug>(what: &str, result: Result<T, StoreError>, wanted: &StoreError) -> CaseResult {
     match result {
         Err(error) if error == *wanted => Ok(()),
         Err(error) => Err(format!("{what}: expected {wanted:?}, got {error:?}")),
@@ -254,7 +265,8 @@ fn refused<T: Debug>(what: &str, result: Result<T, StoreError>, wanted: &StoreEr
     }
 }
 
-fn same<T: PartialEq + Debug>(what: &str, got: T, wanted: T) -> Finding {
+/// Checks that the step `what` produced the value `wanted`.
+fn same<T: PartialEq + Debug>(what: &str, got: T, wanted: T) -> CaseResult {
     if got == wanted {
         Ok(())
     } else {
@@ -263,12 +275,12 @@ fn same<T: PartialEq + Debug>(what: &str, got: T, wanted: T) -> Finding {
 }
 
 /// Like [`same`] for bytes, without printing them.
-fn same_bytes(what: &str, got: &[u8], wanted: &[u8]) -> Finding {
-    let place = got.iter().zip(wanted).position(|(a, b)| a != b);
-    match (place, got.len() == wanted.len()) {
+fn same_bytes(what: &str, got: &[u8], wanted: &[u8]) -> CaseResult {
+    let offset = got.iter().zip(wanted).position(|(a, b)| a != b);
+    match (offset, got.len() == wanted.len()) {
         (None, true) => Ok(()),
-        (place, _) => Err(format!(
-            "{what}: {} bytes, expected {}, first difference {place:?}",
+        (offset, _) => Err(format!(
+            "{what}: {} bytes, expected {}, first difference {offset:?}",
             got.len(),
             wanted.len()
         )),
@@ -287,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn memory_keeps_every_promise() {
+    async fn memory_store_passes_the_conformance_suite() {
         let store = MemoryStore::new().with_key("key", "secret");
         assert_eq!(run_all(&store, &AccessKey("key".to_owned())).await, []);
     }

@@ -1,8 +1,8 @@
-//! Scans give every key once, in byte order, and exactly those that are there.
+//! Scans return every existing key exactly once, in byte order.
 
 use std::ops::Bound;
 
-use super::{Bench, Finding, Suite, key, ok, same};
+use super::{CaseResult, Fixture, Suite, key, ok, same};
 use crate::body::Body;
 use crate::object::Metadata;
 use crate::store::listing::{Entry, Query, list_objects};
@@ -10,14 +10,14 @@ use crate::store::scan::{Scan, UploadBound, UploadScan};
 use crate::store::{NewUpload, ObjectStore, PutObject};
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
-    suite.case("any key is kept", odd_keys).await;
+    suite.case("any key is kept", unusual_keys).await;
     suite.case("scans are ordered", ordered).await;
-    suite.case("scans see writes and deletes", fresh).await;
-    suite.case("scans pass over what is gone", sparse).await;
-    suite.case("scans name storage classes", storage_classes).await;
+    suite.case("scans see writes and deletes", writes_and_deletes).await;
+    suite.case("scans skip deleted keys", deleted_keys).await;
+    suite.case("scans report storage classes", storage_classes).await;
 }
 
-async fn odd_keys<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn unusual_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let long = "\u{e9}".repeat(512);
     let mut names = vec![
         "/",
@@ -54,25 +54,25 @@ async fn odd_keys<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
     for name in &names {
         ok(
             &format!("write {name:?}"),
-            bench.put(name, name.as_bytes().to_vec()).await,
+            fixture.put(name, name.as_bytes().to_vec()).await,
         )?;
     }
     for name in &names {
-        let bytes = ok(&format!("read {name:?}"), bench.get(name).await)?;
+        let bytes = ok(&format!("read {name:?}"), fixture.get(name).await)?;
         same("bytes", bytes, name.as_bytes().to_vec())?;
     }
     names.sort_unstable();
     for limit in [1, 7, 1000] {
         same(
             "keys in byte order",
-            ok("list", bench.keys("", limit).await)?,
+            ok("list", fixture.keys("", limit).await)?,
             owned(&names),
         )?;
     }
     Ok(())
 }
 
-async fn storage_classes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let metadata = Metadata {
         storage_class: Some("ONEZONE_IA".to_owned()),
         ..Metadata::default()
@@ -85,16 +85,16 @@ async fn storage_classes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
         metadata,
         ..PutObject::default()
     };
-    let (store, origin, bucket) = (bench.store, &bench.origin, &bench.bucket);
+    let (store, origin, bucket) = (fixture.store, &fixture.origin, &fixture.bucket);
     ok(
         "write",
         store
             .put_object(origin, bucket, &key("a"), put, Body::from_bytes("x"))
             .await,
     )?;
-    ok("write without a class", bench.put("b", "x").await)?;
+    ok("write without a class", fixture.put("b", "x").await)?;
     ok(
-        "begin an upload",
+        "initiate an upload",
         store.create_upload(origin, bucket, &key("a"), new).await,
     )?;
     let scan = Scan {
@@ -115,18 +115,18 @@ async fn storage_classes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
     same("classes of uploads", classes, vec![Some("ONEZONE_IA")])
 }
 
-async fn ordered<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn ordered<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let names = ["a", "a/1", "a/2", "a0", "b", "b/1", "c"];
     for name in names.iter().rev() {
-        ok("write", bench.put(name, *name).await)?;
+        ok("write", fixture.put(name, *name).await)?;
     }
-    same("everything", ok("list", bench.keys("", 2).await)?, owned(&names))?;
+    same("everything", ok("list", fixture.keys("", 2).await)?, owned(&names))?;
     same(
         "a prefix",
-        ok("list", bench.keys("a/", 1).await)?,
+        ok("list", fixture.keys("a/", 1).await)?,
         owned(&["a/1", "a/2"]),
     )?;
-    same("an unused prefix", ok("list", bench.keys("x", 10).await)?, Vec::new())?;
+    same("an unused prefix", ok("list", fixture.keys("x", 10).await)?, Vec::new())?;
     let bound = |key: &str| key.to_owned();
     let cases: [(&str, Bound<String>, &[&str]); 6] = [
         ("", Bound::Included(bound("a0")), &["a0", "b", "b/1", "c"]),
@@ -143,72 +143,75 @@ async fn ordered<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
             limit: 100,
         };
         let what = format!("{scan:?}");
-        let page = ok(&what, bench.store.scan(&bench.bucket, scan).await)?;
+        let page = ok(&what, fixture.store.scan(&fixture.bucket, scan).await)?;
         let keys: Vec<String> = page.entries.iter().map(|entry| entry.key.as_str().to_owned()).collect();
         same(&what, keys, owned(wanted))?;
     }
     Ok(())
 }
 
-async fn fresh<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let mut present: Vec<String> = Vec::new();
     for step in 0..30_usize {
         let name = format!("key-{:02}", step * 7 % 10);
         if let Ok(place) = present.binary_search(&name) {
-            ok("delete", bench.delete(&name).await)?;
+            ok("delete", fixture.delete(&name).await)?;
             present.remove(place);
         } else {
-            let written = ok("write", bench.put(&name, name.clone()).await)?;
+            let written = ok("write", fixture.put(&name, name.clone()).await)?;
             present.insert(present.partition_point(|other| *other < name), name.clone());
             let scan = Scan {
                 prefix: name,
                 from: Bound::Unbounded,
                 limit: 1,
             };
-            let page = ok("list", bench.store.scan(&bench.bucket, scan).await)?;
-            let line = page
+            let page = ok("list", fixture.store.scan(&fixture.bucket, scan).await)?;
+            let listed = page
                 .entries
                 .first()
                 .map(|entry| (entry.size, entry.etag.clone(), entry.modified));
             same(
-                "the line of the listing",
-                line,
+                "the listing entry",
+                listed,
                 Some((written.size, written.etag, written.modified)),
             )?;
         }
-        same("keys", ok("list", bench.keys("", 3).await)?, present.clone())?;
+        same("keys", ok("list", fixture.keys("", 3).await)?, present.clone())?;
     }
     Ok(())
 }
 
-/// A store may remember what was deleted, so that whole pages of a scan are empty and yet not the last.
-async fn sparse<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+/// A store may keep tombstones, so a page of a scan can be empty without being the last.
+async fn deleted_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     const KEYS: usize = 40;
     const STEP: usize = 13;
     let name = |number: usize| format!("folder-{}/{number:02}", number / 20);
     for number in 0..KEYS {
-        ok("write", bench.put(&name(number), "x").await)?;
+        ok("write", fixture.put(&name(number), "x").await)?;
     }
     for number in (0..KEYS).filter(|number| number % STEP != STEP - 1) {
-        ok("delete", bench.delete(&name(number)).await)?;
+        ok("delete", fixture.delete(&name(number)).await)?;
     }
     let left: Vec<String> = (0..KEYS).filter(|number| number % STEP == STEP - 1).map(name).collect();
     for limit in [1, 2, 5] {
-        same("keys", ok("scan", bench.keys("", limit).await)?, left.clone())?;
+        same("keys", ok("scan", fixture.keys("", limit).await)?, left.clone())?;
         let page = |delimiter: Option<&str>| Query {
             prefix: String::new(),
             delimiter: delimiter.map(str::to_owned),
             from: UploadBound::Key(Bound::Unbounded),
             limit,
         };
-        let listing = ok("list", list_objects(bench.store, &bench.bucket, page(None)).await)?;
+        let listing = ok("list", list_objects(fixture.store, &fixture.bucket, page(None)).await)?;
         let names: Vec<String> = listing.entries.iter().map(|entry| entry.name().to_owned()).collect();
         same("a page", names, left.iter().take(limit).cloned().collect())?;
         same("more follows", listing.truncated, limit < left.len())?;
-        let folded = ok("fold", list_objects(bench.store, &bench.bucket, page(Some("/"))).await)?;
-        let folders: Vec<&str> = folded.entries.iter().filter_map(Entry::prefix).collect();
+        let delimited = ok(
+            "list with a delimiter",
+            list_objects(fixture.store, &fixture.bucket, page(Some("/"))).await,
+        )?;
+        let prefixes: Vec<&str> = delimited.entries.iter().filter_map(Entry::prefix).collect();
         let wanted: Vec<&str> = ["folder-0/", "folder-1/"].into_iter().take(limit).collect();
-        same("folders", (folders, folded.truncated), (wanted, limit < 2))?;
+        same("common prefixes", (prefixes, delimited.truncated), (wanted, limit < 2))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::{Bench, Finding, key, ok, read, same};
+use super::{CaseResult, Fixture, key, ok, read, same};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -21,13 +21,13 @@ pub(super) fn id_of(info: &ObjectInfo) -> Result<VersionId, String> {
     VersionId::of(&info.metadata).ok_or_else(|| format!("no version ID in {info:?}"))
 }
 
-impl<S: ObjectStore> Bench<'_, S> {
+impl<S: ObjectStore> Fixture<'_, S> {
     pub(super) async fn set(&self, setting: Setting, document: Option<String>) -> Result<(), StoreError> {
         let change = SettingsChange::from([(setting, document)]);
         self.store.change_settings(&self.origin, &self.bucket, change).await
     }
 
-    pub(super) async fn set_versioning(&self, versioning: Versioning) -> Finding {
+    pub(super) async fn set_versioning(&self, versioning: Versioning) -> CaseResult {
         ok(
             "set versioning",
             self.set(Setting::Versioning, versioning.document()).await,
@@ -152,7 +152,7 @@ impl<S: ObjectStore> Bench<'_, S> {
     }
 
     /// Checks the history of the key `key`, newest first, and that only the newest version is the latest.
-    pub(super) async fn expect_history(&self, wanted: &[&VersionId]) -> Finding {
+    pub(super) async fn expect_history(&self, wanted: &[&VersionId]) -> CaseResult {
         let listed = ok("scan versions", self.versions("key", 2).await)?;
         let got = listed.iter().map(|listed| (&listed.version, listed.is_latest));
         let wanted = wanted.iter().enumerate().map(|(position, id)| (*id, position == 0));

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use futures_util::future::join_all;
 
 use super::version_helpers::id_of;
-use super::{Bench, Finding, Suite, key, ok, read, refused, same};
+use super::{CaseResult, Fixture, Suite, fails, key, ok, read, same};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -35,16 +35,16 @@ pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("versions attachments", tags_annotations_and_restore).await;
 }
 
-async fn every_write_is_a_version<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
-    let first = bench.put_version("key", "one").await?;
-    let second = bench.put_version("key", "two").await?;
-    let completed = id_of(&bench.put_in_one_part("key", Metadata::default()).await?)?;
+async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let first = fixture.put_version("key", "one").await?;
+    let second = fixture.put_version("key", "two").await?;
+    let completed = id_of(&fixture.put_in_one_part("key", Metadata::default()).await?)?;
     let copied = id_of(&ok(
         "copy onto the same key",
-        bench.copy_by_id("key", &first, "key").await,
+        fixture.copy_by_id("key", &first, "key").await,
     )?)?;
-    bench.expect_history(&[&copied, &completed, &second, &first]).await?;
+    fixture.expect_history(&[&copied, &completed, &second, &first]).await?;
     for (id, text) in [
         (&first, "one"),
         (&second, "two"),
@@ -53,26 +53,26 @@ async fn every_write_is_a_version<S: ObjectStore>(bench: Bench<'_, S>) -> Findin
     ] {
         same(
             "content by ID",
-            ok("get", bench.get_by_id("key", id).await)?,
+            ok("get", fixture.get_by_id("key", id).await)?,
             text.into(),
         )?;
         same(
             "ID of a read",
-            &id_of(&ok("head", bench.head_by_id("key", id).await)?)?,
+            &id_of(&ok("head", fixture.head_by_id("key", id).await)?)?,
             id,
         )?;
     }
-    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
     same("ID of the current version", &id_of(&current)?, &copied)?;
-    refused(
+    fails(
         "ID of another key",
-        bench.head_by_id("other", &first).await,
+        fixture.head_by_id("other", &first).await,
         &StoreError::NoSuchVersion,
     )?;
     let foreign = VersionId::parse("~").ok_or("the ID has valid syntax")?;
-    refused(
+    fails(
         "foreign ID",
-        bench.head_by_id("key", &foreign).await,
+        fixture.head_by_id("key", &foreign).await,
         &StoreError::InvalidVersionId,
     )?;
 
@@ -83,108 +83,115 @@ async fn every_write_is_a_version<S: ObjectStore>(bench: Bench<'_, S>) -> Findin
         };
         same(
             "delete by ID",
-            bench.remove("key", Some(id), Bypass::None).await,
+            fixture.remove("key", Some(id), Bypass::None).await,
             Ok(wanted),
         )?;
-        refused(
+        fails(
             "deleted version",
-            bench.get_by_id("key", id).await,
+            fixture.get_by_id("key", id).await,
             &StoreError::NoSuchVersion,
         )?;
     }
-    bench.expect_history(&[&completed, &first]).await?;
+    fixture.expect_history(&[&completed, &first]).await?;
     same(
         "the previous version is current",
-        bench.get("key").await,
+        fixture.get("key").await,
         Ok("part".into()),
     )?;
-    same("current keys", bench.keys("", 10).await, Ok(vec!["key".to_owned()]))
+    same("current keys", fixture.keys("", 10).await, Ok(vec!["key".to_owned()]))
 }
 
-async fn delete_markers<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
-    let object = bench.put_version("key", "one").await?;
-    let (lower, upper) = (bench.create_marker("key").await?, bench.create_marker("key").await?);
-    bench.expect_history(&[&upper, &lower, &object]).await?;
+async fn delete_markers<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let object = fixture.put_version("key", "one").await?;
+    let (lower, upper) = (fixture.create_marker("key").await?, fixture.create_marker("key").await?);
+    fixture.expect_history(&[&upper, &lower, &object]).await?;
     for (read, marker) in [
-        (bench.get("key").await, &upper),
-        (bench.get_by_id("key", &lower).await, &lower),
+        (fixture.get("key").await, &upper),
+        (fixture.get_by_id("key", &lower).await, &lower),
     ] {
         if !matches!(&read, Err(StoreError::DeleteMarker { version, .. }) if version == marker) {
             return Err(format!("expected the delete marker {marker}, got {read:?}"));
         }
     }
-    same("current keys", bench.keys("", 10).await, Ok(Vec::new()))?;
+    same("current keys", fixture.keys("", 10).await, Ok(Vec::new()))?;
     for marker in [&lower, &upper] {
-        let deletion = ok("delete a marker", bench.remove("key", Some(marker), Bypass::None).await)?;
+        let deletion = ok(
+            "delete a marker",
+            fixture.remove("key", Some(marker), Bypass::None).await,
+        )?;
         same("a removed marker is reported", deletion.is_delete_marker, true)?;
     }
-    same("undeleted object", bench.get("key").await, Ok("one".into()))?;
+    same("undeleted object", fixture.get("key").await, Ok("one".into()))?;
     ok(
         "delete the last version",
-        bench.remove("key", Some(&object), Bypass::None).await,
+        fixture.remove("key", Some(&object), Bypass::None).await,
     )?;
-    refused("key without versions", bench.get("key").await, &StoreError::NoSuchKey)?;
+    fails("key without versions", fixture.get("key").await, &StoreError::NoSuchKey)?;
 
-    ok("delete_object of a missing key", bench.delete("key").await)?;
-    let listed = ok("scan versions", bench.versions("", 10).await)?;
+    ok("delete_object of a missing key", fixture.delete("key").await)?;
+    let listed = ok("scan versions", fixture.versions("", 10).await)?;
     same(
         "a lone marker",
         listed.iter().map(|listed| listed.object.is_none()).collect(),
         vec![true],
     )?;
-    let deleted = bench.store.delete_bucket(&bench.origin, &bench.bucket).await;
-    refused("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
+    let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
+    fails("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
 }
 
-async fn null_versions<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn null_versions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let null = VersionId::null();
-    let plain = ok("put", bench.put("key", "plain").await)?;
+    let plain = ok("put", fixture.put("key", "plain").await)?;
     same("ID without versioning", VersionId::of(&plain.metadata), None)?;
-    bench.expect_history(&[&null]).await?;
-    bench.set_versioning(Versioning::Enabled).await?;
-    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    fixture.expect_history(&[&null]).await?;
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
     same("ID of an older object", &id_of(&current)?, &null)?;
-    let first = bench.put_version("key", "one").await?;
-    bench.expect_history(&[&first, &null]).await?;
-    same("null version", bench.get_by_id("key", &null).await, Ok("plain".into()))?;
+    let first = fixture.put_version("key", "one").await?;
+    fixture.expect_history(&[&first, &null]).await?;
+    same(
+        "null version",
+        fixture.get_by_id("key", &null).await,
+        Ok("plain".into()),
+    )?;
 
-    bench.set_versioning(Versioning::Suspended).await?;
-    same("ID while suspended", &bench.put_version("key", "new").await?, &null)?;
-    bench.expect_history(&[&null, &first]).await?;
+    fixture.set_versioning(Versioning::Suspended).await?;
+    same("ID while suspended", &fixture.put_version("key", "new").await?, &null)?;
+    fixture.expect_history(&[&null, &first]).await?;
     same(
         "replaced null version",
-        bench.get_by_id("key", &null).await,
+        fixture.get_by_id("key", &null).await,
         Ok("new".into()),
     )?;
-    same("marker while suspended", &bench.create_marker("key").await?, &null)?;
-    bench.expect_history(&[&null, &first]).await?;
+    same("marker while suspended", &fixture.create_marker("key").await?, &null)?;
+    fixture.expect_history(&[&null, &first]).await?;
 
-    bench.set_versioning(Versioning::Enabled).await?;
-    let second = bench.put_version("key", "two").await?;
-    bench.expect_history(&[&second, &null, &first]).await?;
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let second = fixture.put_version("key", "two").await?;
+    fixture.expect_history(&[&second, &null, &first]).await?;
     ok(
         "delete the null version",
-        bench.remove("key", Some(&null), Bypass::None).await,
+        fixture.remove("key", Some(&null), Bypass::None).await,
     )?;
-    bench.expect_history(&[&second, &first]).await
+    fixture.expect_history(&[&second, &first]).await
 }
 
-async fn conditions<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
-    let old = ok("create", bench.put_if("key", "one", WriteCondition::create()).await)?;
+async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let old = ok("create", fixture.put_if("key", "one", WriteCondition::create()).await)?;
     let if_old = || WriteCondition::replace(old.etag.clone());
-    let new = ok("replace", bench.put_if("key", "two", if_old()).await)?;
+    let new = ok("replace", fixture.put_if("key", "two", if_old()).await)?;
     let if_new = || WriteCondition::replace(new.etag.clone());
     let failed = &StoreError::PreconditionFailed;
-    refused(
+    fails(
         "replace a noncurrent version",
-        bench.put_if("key", "x", if_old()).await,
+        fixture.put_if("key", "x", if_old()).await,
         failed,
     )?;
-    refused(
+    fails(
         "delete a noncurrent version",
-        bench.delete_if("key", if_old()).await,
+        fixture.delete_if("key", if_old()).await,
         failed,
     )?;
     let version = Some(id_of(&old)?);
@@ -194,33 +201,33 @@ async fn conditions<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
             condition,
             bypass: Bypass::None,
         };
-        let deleted = bench
+        let deleted = fixture
             .store
-            .delete(&bench.origin, &bench.bucket, &key("key"), delete)
+            .delete(&fixture.origin, &fixture.bucket, &key("key"), delete)
             .await;
         same("conditional delete by ID", deleted.map(drop), wanted)?;
     }
-    bench.expect_history(&[&id_of(&new)?]).await?;
-    ok("conditional delete", bench.delete_if("key", if_new()).await)?;
-    refused(
+    fixture.expect_history(&[&id_of(&new)?]).await?;
+    ok("conditional delete", fixture.delete_if("key", if_new()).await)?;
+    fails(
         "replace a marker",
-        bench.put_if("key", "x", if_new()).await,
+        fixture.put_if("key", "x", if_new()).await,
         &StoreError::NoSuchKey,
     )?;
     ok(
         "create over a marker",
-        bench.put_if("key", "three", WriteCondition::create()).await,
+        fixture.put_if("key", "three", WriteCondition::create()).await,
     )
     .map(drop)
 }
 
-async fn concurrent_writes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
-    let written = join_all((0..8).map(|_| bench.put_version("key", "same"))).await;
+async fn concurrent_writes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let written = join_all((0..8).map(|_| fixture.put_version("key", "same"))).await;
     let mut written = written.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let listed = ok("scan versions", bench.versions("", 3).await)?;
+    let listed = ok("scan versions", fixture.versions("", 3).await)?;
     let mut listed: Vec<VersionId> = listed.into_iter().map(|listed| listed.version).collect();
-    let current = ok("head", bench.store.head_object(&bench.bucket, &key("key")).await)?;
+    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
     same(
         "the current version is listed first",
         listed.first(),
@@ -232,17 +239,17 @@ async fn concurrent_writes<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
     same("one version for each write", listed, written)
 }
 
-async fn listing<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
+async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
     let mut wanted = Vec::new();
     for name in ["e", "d/2", "d/1", "a\0", "a"] {
-        wanted.push((name, bench.put_version(name, "one").await?, Some(3)));
-        wanted.push((name, bench.create_marker(name).await?, None));
-        wanted.push((name, bench.put_version(name, "three").await?, Some(5)));
+        wanted.push((name, fixture.put_version(name, "one").await?, Some(3)));
+        wanted.push((name, fixture.create_marker(name).await?, None));
+        wanted.push((name, fixture.put_version(name, "three").await?, Some(5)));
     }
     wanted.reverse();
     for (prefix, limit) in [("", 1), ("", 4), ("", 100), ("a", 2), ("d/", 3), ("x", 1)] {
-        let listed = ok("scan versions", bench.versions(prefix, limit).await)?;
+        let listed = ok("scan versions", fixture.versions(prefix, limit).await)?;
         let got = listed.iter().map(|listed| {
             (
                 listed.key.as_str(),
@@ -259,64 +266,67 @@ async fn listing<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
         from: VersionBound::Key(Bound::Excluded("a".to_owned())).into(),
         limit: 5,
     };
-    let listing = ok("list versions", list_versions(bench.store, &bench.bucket, query).await)?;
+    let listing = ok(
+        "list versions",
+        list_versions(fixture.store, &fixture.bucket, query).await,
+    )?;
     let names = listing.entries.iter().map(|entry| entry.name()).collect();
     same(
-        "folded page",
+        "page with a delimiter",
         (names, listing.truncated),
         (vec!["a\0", "a\0", "a\0", "d/", "e"], true),
     )
 }
 
 /// Clients delete each page before they request the next, so the position is a version that no longer exists.
-async fn emptying_page_by_page<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn emptying_page_by_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     for versioning in [Versioning::Enabled, Versioning::Suspended, Versioning::Enabled] {
-        bench.set_versioning(versioning).await?;
+        fixture.set_versioning(versioning).await?;
         for name in ["a", "a", "b"] {
-            bench.put_version(name, "text").await?;
+            fixture.put_version(name, "text").await?;
         }
     }
     let mut next = Some(VersionBound::Key(Bound::Unbounded));
     while let Some(from) = next {
         let listed;
-        (listed, next) = page(&bench, from, 1).await?;
+        (listed, next) = page(&fixture, from, 1).await?;
         for (key, version) in &listed {
-            ok("delete by ID", bench.remove(key, Some(version), Bypass::None).await)?;
+            ok("delete by ID", fixture.remove(key, Some(version), Bypass::None).await)?;
         }
     }
-    same("remaining versions", bench.versions("", 10).await, Ok(Vec::new()))
+    same("remaining versions", fixture.versions("", 10).await, Ok(Vec::new()))
 }
 
 /// A script that keeps the newest versions would delete them if they were listed twice.
-async fn null_version_at_the_end_of_a_page<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
+async fn null_version_at_the_end_of_a_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     // The null version is the oldest version of `a`, and the second of three versions of `b`.
-    bench.set_versioning(Versioning::Suspended).await?;
-    let null = bench.put_version("a", "text").await?;
-    bench.set_versioning(Versioning::Enabled).await?;
-    let older = ("b".to_owned(), bench.put_version("b", "text").await?);
-    bench.set_versioning(Versioning::Suspended).await?;
-    bench.put_version("b", "text").await?;
-    bench.set_versioning(Versioning::Enabled).await?;
-    bench.put_version("a", "text").await?;
-    let newer = ("b".to_owned(), bench.put_version("b", "text").await?);
-    bench.set_versioning(Versioning::Suspended).await?;
+    fixture.set_versioning(Versioning::Suspended).await?;
+    let null = fixture.put_version("a", "text").await?;
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let older = ("b".to_owned(), fixture.put_version("b", "text").await?);
+    fixture.set_versioning(Versioning::Suspended).await?;
+    fixture.put_version("b", "text").await?;
+    fixture.set_versioning(Versioning::Enabled).await?;
+    fixture.put_version("a", "text").await?;
+    let newer = ("b".to_owned(), fixture.put_version("b", "text").await?);
+    fixture.set_versioning(Versioning::Suspended).await?;
 
     let mut positions = Vec::new();
     for (limit, following) in [(2, &newer), (4, &older)] {
-        let (listed, next) = page(&bench, VersionBound::Key(Bound::Unbounded), limit).await?;
+        let (listed, next) = page(&fixture, VersionBound::Key(Bound::Unbounded), limit).await?;
         same("end of the page", listed.last().map(|(_, id)| id), Some(&null))?;
         positions.push((next.ok_or("the page is not truncated")?, following));
     }
     let deleted_null = (VersionBound::After("a".to_owned(), null.clone()), &newer);
-    ok("delete by ID", bench.remove("a", Some(&null), Bypass::None).await)?;
-    ok("delete by ID", bench.remove("b", Some(&null), Bypass::None).await)?;
+    ok("delete by ID", fixture.remove("a", Some(&null), Bypass::None).await)?;
+    ok("delete by ID", fixture.remove("b", Some(&null), Bypass::None).await)?;
     for (from, following) in positions.iter().cloned().chain([deleted_null]) {
-        let (listed, _) = page(&bench, from, 1).await?;
+        let (listed, _) = page(&fixture, from, 1).await?;
         same("page after a deleted null version", listed.first(), Some(following))?;
     }
-    bench.put_version("a", "text").await?;
+    fixture.put_version("a", "text").await?;
     for (from, following) in positions {
-        let (listed, _) = page(&bench, from, 1).await?;
+        let (listed, _) = page(&fixture, from, 1).await?;
         same("page after a replaced null version", listed.first(), Some(following))?;
     }
     Ok(())
@@ -324,7 +334,7 @@ async fn null_version_at_the_end_of_a_page<S: ObjectStore>(bench: Bench<'_, S>) 
 
 /// The keys and IDs on one page, and the position after it.
 async fn page<S: ObjectStore>(
-    bench: &Bench<'_, S>,
+    fixture: &Fixture<'_, S>,
     from: VersionBound,
     limit: usize,
 ) -> Result<(Vec<(String, VersionId)>, Option<VersionBound>), String> {
@@ -336,19 +346,19 @@ async fn page<S: ObjectStore>(
     };
     let (listing, next) = ok(
         "list versions",
-        list_version_page(bench.store, &bench.bucket, query).await,
+        list_version_page(fixture.store, &fixture.bucket, query).await,
     )?;
     let listed = listing.entries.iter().filter_map(|entry| entry.item());
     let name = |ListedVersion { key, version, .. }: &ListedVersion| (key.to_string(), version.clone());
     Ok((listed.map(name).collect(), next))
 }
 
-async fn tags_annotations_and_restore<S: ObjectStore>(bench: Bench<'_, S>) -> Finding {
-    bench.set_versioning(Versioning::Enabled).await?;
-    let (store, origin, bucket, key) = (bench.store, &bench.origin, &bench.bucket, &key("key"));
+async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+    fixture.set_versioning(Versioning::Enabled).await?;
+    let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
     let (first, second) = (
-        bench.put_version("key", "one").await?,
-        bench.put_version("key", "two").await?,
+        fixture.put_version("key", "one").await?,
+        fixture.put_version("key", "two").await?,
     );
     let old = ObjectVersion { key, version: &first };
     let change = BesideChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
@@ -379,15 +389,15 @@ async fn tags_annotations_and_restore<S: ObjectStore>(bench: Bench<'_, S>) -> Fi
     let restored = store
         .restore_version(origin, bucket, old, WriteCondition::create())
         .await;
-    refused("restore over an object", restored, &StoreError::PreconditionFailed)?;
-    let marker = bench.create_marker("key").await?;
+    fails("restore over an object", restored, &StoreError::PreconditionFailed)?;
+    let marker = fixture.create_marker("key").await?;
     let restored = ok(
         "restore",
         store
             .restore_version(origin, bucket, old, WriteCondition::create())
             .await,
     )?;
-    bench
+    fixture
         .expect_history(&[&id_of(&restored)?, &marker, &second, &first])
         .await?;
     same(
@@ -417,9 +427,9 @@ async fn tags_annotations_and_restore<S: ObjectStore>(bench: Bench<'_, S>) -> Fi
     same("annotations of the old version", of_old.entries.len(), 0)?;
     ok(
         "delete the old version",
-        bench.remove("key", Some(&first), Bypass::None).await,
+        fixture.remove("key", Some(&first), Bypass::None).await,
     )?;
-    same("restored content", bench.get("key").await, Ok("one".into()))?;
+    same("restored content", fixture.get("key").await, Ok("one".into()))?;
     let text = ok(
         "get the restored annotation",
         store.get_annotation(bucket, key, &name).await,

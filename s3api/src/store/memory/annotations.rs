@@ -1,11 +1,11 @@
-//! Annotations in memory: they are part of their object, so they go with it.
+//! Annotations in memory. They are stored inside their object, and so are dropped with it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use super::state::Object;
-use super::{Addressed, MemoryReader, MemoryStore, now, object_of};
+use super::{MemoryReader, MemoryStore, VersionRef, collect_object, now};
 use crate::body::Body;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
@@ -25,17 +25,17 @@ impl MemoryStore {
     pub(super) async fn annotate(
         &self,
         bucket: &BucketInfo,
-        addressed: Addressed<'_>,
+        target: VersionRef<'_>,
         put: PutAnnotation,
         text: Body,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
-        let object = self.open(bucket, addressed)?.object;
+        let object = self.open(bucket, target)?.object;
         let (metadata, text) = seal(self, &object.info.metadata, text).await?;
-        let text = object_of(metadata, text).await?;
+        let text = collect_object(metadata, text).await?;
         let info = text.info.clone();
         let mut state = self.state();
-        let object = state.bucket_mut(bucket)?.object_mut(addressed)?;
+        let object = state.bucket_mut(bucket)?.object_mut(target)?;
         put.object.holds(Some(&object.info.etag))?;
         if object.annotations.len() >= ANNOTATIONS_MAX && !object.annotations.contains_key(&put.name) {
             return Err(StoreError::TooManyAnnotations);
@@ -48,13 +48,13 @@ impl MemoryStore {
     pub(super) fn remove_annotation(
         &self,
         bucket: &BucketInfo,
-        addressed: Addressed<'_>,
+        target: VersionRef<'_>,
         name: &AnnotationName,
         condition: &WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         let mut state = self.state();
-        let object = state.bucket_mut(bucket)?.object_mut(addressed)?;
+        let object = state.bucket_mut(bucket)?.object_mut(target)?;
         condition.holds(Some(&object.info.etag))?;
         object.check_annotation_loss(name, bypass)?;
         object.annotations.remove(name);
@@ -77,7 +77,7 @@ impl MemoryStore {
                 key: None,
             };
             let (metadata, text) = copied(self, text, &copy.metadata, copy.checksum).await?;
-            annotations.insert(name.clone(), Arc::new(object_of(metadata, text).await?));
+            annotations.insert(name.clone(), Arc::new(collect_object(metadata, text).await?));
         }
         Ok(annotations)
     }

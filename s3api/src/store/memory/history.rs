@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::Addressed;
+use super::VersionRef;
 use super::state::{Bucket, Object, State};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
@@ -78,7 +78,7 @@ impl State {
         condition: &WriteCondition,
         mut object: Object,
     ) -> Result<ObjectInfo, StoreError> {
-        let sequence = self.fresh();
+        let sequence = self.allocate_id();
         let bucket = self.bucket_mut(bucket)?;
         condition.holds(bucket.object((key, None)).ok().map(|object| &object.info.etag))?;
         let (id, modified) = (bucket.new_id(sequence), object.info.modified);
@@ -116,7 +116,7 @@ impl State {
         delete: DeleteObject,
         now: Timestamp,
     ) -> Result<Deletion, StoreError> {
-        let sequence = self.fresh();
+        let sequence = self.allocate_id();
         let bucket = self.bucket_mut(bucket)?;
         let found = match bucket.version((key, delete.version.as_ref())) {
             Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => None,
@@ -168,18 +168,18 @@ impl Bucket {
         Ok(())
     }
 
-    pub(super) fn object(&self, addressed: Addressed<'_>) -> Result<&Arc<Object>, StoreError> {
-        let version = self.version(addressed)?;
+    pub(super) fn object(&self, target: VersionRef<'_>) -> Result<&Arc<Object>, StoreError> {
+        let version = self.version(target)?;
         version.object.as_ref().ok_or_else(|| version.marker_error())
     }
 
     /// Open readers keep the object as it was.
-    pub(super) fn object_mut(&mut self, addressed: Addressed<'_>) -> Result<&mut Object, StoreError> {
-        let version = self.version(addressed)?;
+    pub(super) fn object_mut(&mut self, target: VersionRef<'_>) -> Result<&mut Object, StoreError> {
+        let version = self.version(target)?;
         let (sequence, error) = (version.sequence, version.marker_error());
         let mut versions = self
             .objects
-            .get_mut(addressed.0)
+            .get_mut(target.0)
             .into_iter()
             .flat_map(|history| &mut history.versions);
         let version = versions.find(|version| version.sequence == sequence);
@@ -191,22 +191,22 @@ impl Bucket {
 
     pub(super) fn change_beside(
         &mut self,
-        addressed: Addressed<'_>,
+        target: VersionRef<'_>,
         change: &BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
-        let info = &mut self.object_mut(addressed)?.info;
+        let info = &mut self.object_mut(target)?.info;
         info.metadata.change(change);
         Ok(info.clone())
     }
 
     pub(super) fn change_lock(
         &mut self,
-        addressed: Addressed<'_>,
+        target: VersionRef<'_>,
         change: LockChange,
         now: Timestamp,
     ) -> Result<ObjectInfo, StoreError> {
         self.settings.object_lock().ok_or_else(no_object_lock)?;
-        let info = &mut self.object_mut(addressed)?.info;
+        let info = &mut self.object_mut(target)?.info;
         Lock::of(&info.metadata).changed(change, now)?.put(&mut info.metadata);
         Ok(info.clone())
     }
@@ -260,7 +260,7 @@ impl Bucket {
         id_of(sequence).filter(|_| is_enabled).unwrap_or_else(VersionId::null)
     }
 
-    fn version(&self, (key, id): Addressed<'_>) -> Result<&Version, StoreError> {
+    fn version(&self, (key, id): VersionRef<'_>) -> Result<&Version, StoreError> {
         let versions = self.objects.get(key).map_or(&[][..], |history| &history.versions);
         let Some(id) = id else {
             return versions.last().ok_or(StoreError::NoSuchKey);

@@ -1,6 +1,7 @@
 //! K2V items in memory.
 //!
-//! The writes of a bucket are numbered. A causality token or a seen marker is the number of the last write that it covers.
+//! The writes of a bucket are numbered. A causality token or a seen marker is the number of the last write that it
+//! covers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

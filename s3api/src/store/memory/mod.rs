@@ -1,6 +1,7 @@
-//! A store in memory: the simplest thing that keeps every promise of [`ObjectStore`](super::ObjectStore), for tests and for trying clients.
+//! The simplest implementation of [`ObjectStore`](super::ObjectStore), for tests and for trying out clients.
 //!
-//! One lock makes all operations atomic. Bodies are read to their end before the lock is taken.
+//! All data is in memory, and one lock makes every operation atomic. Bodies are read completely before the lock is
+//! acquired.
 
 mod annotations;
 mod history;
@@ -26,13 +27,13 @@ use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
 use state::{Object, Segment, State};
 
 /// A key and one of its versions, or else its current version.
-type Addressed<'a> = (&'a ObjectKey, Option<&'a VersionId>);
+type VersionRef<'a> = (&'a ObjectKey, Option<&'a VersionId>);
 
-/// A store in memory.
+/// An in-memory store.
 pub struct MemoryStore {
     state: Mutex<State>,
-    /// The writer of this lock holds up parts, copies and completions.
-    pace: RwLock<()>,
+    /// Part uploads, copies and completions wait while [`MemoryStore::hold`] has this lock.
+    hold_lock: RwLock<()>,
     /// Notifies polls of every write to an item.
     item_writes: watch::Sender<()>,
 }
@@ -45,18 +46,18 @@ pub struct MemoryReader {
 }
 
 impl MemoryStore {
-    /// An empty store without keys.
+    /// An empty store without access keys.
     pub fn new() -> MemoryStore {
         let store = MemoryStore {
             state: Mutex::default(),
-            pace: RwLock::default(),
+            hold_lock: RwLock::default(),
             item_writes: watch::Sender::new(()),
         };
         store.rotate(DEFAULT_KEY);
         store
     }
 
-    /// Makes a new version of a key that encrypts objects, or its first.
+    /// Creates the encryption key `name`, or adds a new version if it exists.
     pub fn rotate(&self, name: &str) {
         let mut secret = [0; 32];
         self.fill_random(&mut secret);
@@ -68,21 +69,21 @@ impl MemoryStore {
             .push(SecretKey::new(secret));
     }
 
-    /// What is stored of an object, as it would lie on a disk.
+    /// The stored bytes of an object, which are ciphertext if the object is encrypted.
     pub fn stored(&self, bucket: &BucketName, key: &ObjectKey) -> Option<Vec<u8>> {
         let state = self.state();
         let object = state.buckets.get(bucket)?.object((key, None)).ok()?;
         Some(object.slice(0..object.info.size, None).concat())
     }
 
-    /// Adds a key pair that may create buckets.
+    /// Adds an access key that may create buckets.
     #[must_use]
     pub fn with_key(self, key: &str, secret: &str) -> MemoryStore {
         self.add_key(key, secret, BucketCreation::Allowed);
         self
     }
 
-    /// Adds a key pair.
+    /// Adds an access key.
     pub fn add_key(&self, key: &str, secret: &str, bucket_creation: BucketCreation) {
         let credential = Credential {
             secret: Secret(secret.to_owned()),
@@ -92,21 +93,21 @@ impl MemoryStore {
         self.state().keys.insert(AccessKey(key.to_owned()), credential);
     }
 
-    /// Says how much a key may ask for in a second.
+    /// Sets the rate limit of an access key.
     pub fn limit_key(&self, key: &str, rate: Rate) {
         if let Some(credential) = self.state().keys.get_mut(&AccessKey(key.to_owned())) {
             credential.rate = rate;
         }
     }
 
-    /// Gives a key a name.
+    /// Gives an access key a display name.
     pub fn name_key(&self, key: &str, name: &str) {
         self.state()
             .key_names
             .push((name.to_owned(), AccessKey(key.to_owned())));
     }
 
-    /// Lets `key` do more in a bucket of somebody else.
+    /// Grants `key` access to a bucket that it does not own.
     pub fn grant(&self, bucket: &BucketName, key: &AccessKey, access: Access) -> Result<(), StoreError> {
         let mut state = self.state();
         let bucket = state.buckets.get_mut(bucket).ok_or(StoreError::NoSuchBucket)?;
@@ -122,13 +123,13 @@ impl MemoryStore {
         self.state().aliases.insert(alias, bucket.clone());
     }
 
-    /// Until the guard is dropped, parts, copies and completions wait, as if they were very large.
+    /// Blocks part uploads, copies and completions until the guard is dropped, to simulate very large objects.
     pub async fn hold(&self) -> RwLockWriteGuard<'_, ()> {
-        self.pace.write().await
+        self.hold_lock.write().await
     }
 
-    fn open(&self, bucket: &BucketInfo, addressed: Addressed<'_>) -> Result<MemoryReader, StoreError> {
-        let object = Arc::clone(self.state().bucket(bucket)?.object(addressed)?);
+    fn open(&self, bucket: &BucketInfo, target: VersionRef<'_>) -> Result<MemoryReader, StoreError> {
+        let object = Arc::clone(self.state().bucket(bucket)?.object(target)?);
         Ok(MemoryReader { object, key: None })
     }
 
@@ -173,12 +174,12 @@ impl KeyRing for MemoryStore {
     fn fill_random(&self, bytes: &mut [u8]) {
         SystemRandom::new()
             .fill(bytes)
-            .expect("the operating system has randomness");
+            .expect("the operating system provides random bytes");
     }
 }
 
-/// A body that was read to its end, with what is said about it.
-async fn object_of(metadata: Metadata, body: Body) -> Result<Object, StoreError> {
+/// Reads a body completely, and builds an object from it and the metadata.
+async fn collect_object(metadata: Metadata, body: Body) -> Result<Object, StoreError> {
     let (bytes, digests) = body.collect(PUT_MAX_BYTES).await?;
     let stream = Stream::Whole;
     let info = ObjectInfo {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::state::{Object, Segment};
-use super::{MemoryReader, MemoryStore, now, object_of};
+use super::{MemoryReader, MemoryStore, collect_object, now};
 use crate::body::Body;
 use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential};
 use crate::encryption::{CustomerKey, Stream};
@@ -98,7 +98,7 @@ impl ObjectStore for MemoryStore {
         put: PutObject,
         body: Body,
     ) -> Result<ObjectInfo, StoreError> {
-        let object = object_of(put.metadata, body).await?;
+        let object = collect_object(put.metadata, body).await?;
         self.state().write(bucket, key, &put.condition, object)
     }
 
@@ -174,12 +174,12 @@ impl ObjectStore for MemoryStore {
         key: &ObjectKey,
         copy: CopyObject,
     ) -> Result<ObjectInfo, StoreError> {
-        let _turn = self.pace.read().await;
+        let _guard = self.hold_lock.read().await;
         let annotations = self.copied_annotations(&source.object, &copy).await?;
         let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
         let object = Object {
             annotations,
-            ..object_of(copy.metadata, body).await?
+            ..collect_object(copy.metadata, body).await?
         };
         self.state().write(bucket, key, &copy.condition, object)
     }
@@ -211,10 +211,10 @@ impl ObjectStore for MemoryStore {
         target: &PartTarget,
         mut body: Body,
     ) -> Result<PartInfo, StoreError> {
-        let _turn = self.pace.read().await;
+        let _guard = self.hold_lock.read().await;
         let (upload, metadata, id) = {
             let mut state = self.state();
-            let id = state.fresh();
+            let id = state.allocate_id();
             let upload = state.upload(bucket, &target.key, &target.upload)?;
             (
                 upload.info.clone(),
@@ -244,7 +244,7 @@ impl ObjectStore for MemoryStore {
         completion: Completion,
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let _turn = self.pace.read().await;
+        let _guard = self.hold_lock.read().await;
         self.state()
             .complete_upload(bucket, key, upload, completion, &condition, now())
     }

@@ -1,4 +1,4 @@
-//! What the store in memory keeps, and its changes as plain functions.
+//! The data of the in-memory store, and the synchronous operations on it.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -25,12 +25,12 @@ use crate::store::{NewUpload, Origin, PartPage, Rest};
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) keys: BTreeMap<AccessKey, Credential>,
-    /// What people call them.
+    /// The display names of the access keys.
     pub(crate) key_names: Vec<(String, AccessKey)>,
     pub(crate) buckets: BTreeMap<BucketName, Bucket>,
     /// The name of the bucket for each alias.
     pub(super) aliases: BTreeMap<BucketName, BucketName>,
-    /// The versions of the keys that encrypt objects.
+    /// The versions of each encryption key, oldest first.
     pub(super) secrets: BTreeMap<String, Vec<SecretKey>>,
     next_id: u64,
 }
@@ -48,11 +48,11 @@ pub(crate) struct Bucket {
 pub(crate) struct Object {
     pub(crate) info: ObjectInfo,
     pub(super) segments: Vec<Segment>,
-    /// Texts beside it, each kept like an object.
+    /// The annotations, each of which is stored as an object.
     pub(super) annotations: BTreeMap<AnnotationName, Arc<Object>>,
 }
 
-/// Bytes that were stored at one time, encrypted as one stream if they are.
+/// The bytes of one PUT or one part. If they are encrypted, they form one cipher stream.
 #[derive(Debug, Clone)]
 pub(super) struct Segment {
     pub(super) stream: Stream,
@@ -87,7 +87,7 @@ impl State {
             None => {}
         }
         let mut id = [0; 16];
-        id[8..].copy_from_slice(&self.fresh().to_be_bytes());
+        id[8..].copy_from_slice(&self.allocate_id().to_be_bytes());
         let info = BucketInfo {
             id: BucketId(id),
             name: name.clone(),
@@ -138,7 +138,7 @@ impl State {
         new: NewUpload,
         now: Timestamp,
     ) -> Result<UploadId, StoreError> {
-        let id = UploadId(format!("{:016x}", self.fresh()));
+        let id = UploadId(format!("{:016x}", self.allocate_id()));
         let info = UploadInfo {
             key: key.clone(),
             id: id.clone(),
@@ -188,7 +188,7 @@ impl State {
         now: Timestamp,
     ) -> Result<ObjectInfo, StoreError> {
         let name = (key.clone(), id.clone());
-        if let Some(info) = self.bucket(bucket)?.repeated(&name, &completion) {
+        if let Some(info) = self.bucket(bucket)?.retried_completion(&name, &completion) {
             return Ok(info);
         }
         let object = self.upload(bucket, key, id)?.assemble(&completion, now)?;
@@ -199,7 +199,7 @@ impl State {
         Ok(info)
     }
 
-    pub(super) fn fresh(&mut self) -> u64 {
+    pub(super) fn allocate_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
     }
@@ -217,8 +217,8 @@ impl Bucket {
             .cloned()
     }
 
-    /// The answer to a completion that has happened before, if its object is still there.
-    fn repeated(&self, name: &(ObjectKey, UploadId), completion: &Completion) -> Option<ObjectInfo> {
+    /// The original result if this completion is a retry and its object is still current.
+    fn retried_completion(&self, name: &(ObjectKey, UploadId), completion: &Completion) -> Option<ObjectInfo> {
         let (before, info) = self.completed.get(name)?;
         let current = self.objects.get(&name.0)?.current()?;
         (before == completion && current.info == *info).then(|| info.clone())
@@ -231,7 +231,7 @@ impl Bucket {
         };
         let wanted = self
             .histories(&scan.prefix, from)
-            .filter(|(key, _)| scan.wants(key.as_str()));
+            .filter(|(key, _)| scan.matches(key.as_str()));
         let wanted = wanted.filter_map(|(key, history)| Some((key, history.current()?)));
         let mut entries: Vec<ListedObject> = wanted
             .take(scan.limit.saturating_add(1))
@@ -251,8 +251,8 @@ impl Bucket {
             UploadBound::Key(Bound::Unbounded) => "",
             UploadBound::Key(Bound::Included(key) | Bound::Excluded(key)) | UploadBound::After(key, _) => key,
         };
-        let behind = self.uploads.iter().skip_while(|((key, _), _)| key.as_str() < from);
-        let wanted = behind.filter(|((key, id), _)| scan.wants(key.as_str(), id));
+        let remaining = self.uploads.iter().skip_while(|((key, _), _)| key.as_str() < from);
+        let wanted = remaining.filter(|((key, id), _)| scan.matches(key.as_str(), id));
         let mut entries: Vec<UploadInfo> = wanted
             .take(scan.limit.saturating_add(1))
             .map(|(_, upload)| upload.info.clone())
@@ -282,42 +282,42 @@ impl Object {
         }
     }
 
-    /// The pieces of the segments that lie in `range`, decrypted if there is a key.
+    /// The chunks of the object's content in `range`, decrypted if `key` is given.
     pub(super) fn slice(&self, range: Range<u64>, key: Option<&BodyKey>) -> Vec<Bytes> {
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let mut start = 0_u64;
         for Segment { stream, bytes } in &self.segments {
             let end = start + bytes.len() as u64;
             let (from, to) = (range.start.max(start), range.end.min(end));
             if from < to {
                 let index = |position: u64| usize::try_from(position - start).unwrap_or(bytes.len());
-                let piece = bytes.slice(index(from)..index(to));
-                pieces.push(match key {
-                    Some(key) => key.decrypt(*stream, from - start, piece),
-                    None => piece,
+                let chunk = bytes.slice(index(from)..index(to));
+                chunks.push(match key {
+                    Some(key) => key.decrypt(*stream, from - start, chunk),
+                    None => chunk,
                 });
             }
             start = end;
         }
-        pieces
+        chunks
     }
 }
 
 impl Upload {
     fn assemble(&self, completion: &Completion, now: Timestamp) -> Result<Object, StoreError> {
         admit_completion(&self.metadata, self.info.checksum.is_some(), completion)?;
-        let made = assemble(&self.info, completion, PART_MIN_BYTES, |number| {
+        let assembly = assemble(&self.info, completion, PART_MIN_BYTES, |number| {
             self.parts.get(&number).map(|(part, _)| part)
         })?;
-        let stored = made.parts.iter().filter_map(|part| self.parts.get(&part.number));
+        let stored = assembly.parts.iter().filter_map(|part| self.parts.get(&part.number));
         let segments = stored.map(|(_, segment)| segment.clone()).collect();
         let info = ObjectInfo {
-            size: made.size,
-            etag: made.etag,
+            size: assembly.size,
+            etag: assembly.etag,
             modified: now,
             metadata: self.metadata.clone(),
-            checksum: made.checksum,
-            parts: made.parts,
+            checksum: assembly.checksum,
+            parts: assembly.parts,
         };
         Ok(Object {
             info,
@@ -327,8 +327,8 @@ impl Upload {
     }
 
     pub(crate) fn list(&self, after: u16, limit: usize) -> PartPage {
-        let behind = self.parts.range((Bound::Excluded(after), Bound::Unbounded));
-        let mut parts: Vec<PartInfo> = behind
+        let remaining = self.parts.range((Bound::Excluded(after), Bound::Unbounded));
+        let mut parts: Vec<PartInfo> = remaining
             .take(limit.saturating_add(1))
             .map(|(_, (part, _))| part.clone())
             .collect();

@@ -1,4 +1,4 @@
-//! TLS on the ports of the front door.
+//! TLS on the ports of the S3 server.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,30 +15,30 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::{CertificateFiles, Certificates};
 
-use crate::common::{Answer, Call, Server};
-use crate::rights::condition_keys::set_policy;
+use crate::common::{Request, Response, Server};
+use crate::permissions::condition_keys::set_policy;
 
-struct Secured {
+struct TlsServer {
     server: Server,
     address: SocketAddr,
     connector: TlsConnector,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Secured {
-    /// A server that speaks TLS on a second port, and a client that offers these protocols.
-    async fn start(config: FrontDoorConfig, protocols: &[&[u8]]) -> Secured {
-        let folder = tempfile::tempdir().unwrap();
+impl TlsServer {
+    /// Starts a server with TLS on a second port, and a client that offers `protocols` by ALPN.
+    async fn start(config: S3ServerConfig, protocols: &[&[u8]]) -> TlsServer {
+        let dir = tempfile::tempdir().unwrap();
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = CertificateParams::new(vec!["s3.example".to_owned()]).unwrap();
         let certificate = certificate.self_signed(&key).unwrap().pem();
         let files = CertificateFiles {
-            certificate: folder.path().join("certificate.pem"),
-            key: folder.path().join("key.pem"),
+            certificate: dir.path().join("certificate.pem"),
+            key: dir.path().join("key.pem"),
         };
         std::fs::write(&files.certificate, &certificate).unwrap();
         std::fs::write(&files.key, key.serialize_pem()).unwrap();
@@ -46,9 +46,9 @@ impl Secured {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let port = Port::new(listener, Some(Certificates::load(vec![files]).unwrap()));
-        let door = server.door.clone();
+        let api = server.api.clone();
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
-        tokio::spawn(async move { door.serve_ports(vec![port], std::future::pending()).await });
+        tokio::spawn(async move { api.serve_ports(vec![port], std::future::pending()).await });
         let mut roots = RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap())
@@ -57,11 +57,11 @@ impl Secured {
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut client = client.unwrap().with_root_certificates(roots).with_no_client_auth();
         client.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        Secured {
+        TlsServer {
             server,
             address,
             connector: TlsConnector::from(Arc::new(client)),
-            _folder: folder,
+            _dir: dir,
         }
     }
 
@@ -71,37 +71,37 @@ impl Secured {
         self.connector.connect(name, stream).await.unwrap()
     }
 
-    async fn send(&self, call: Call) -> Answer {
+    async fn send(&self, request: Request) -> Response {
         let mut stream = self.connect().await;
-        let call = call.unsigned("connection", "close");
-        stream.write_all(&call.bytes("s3.example")).await.unwrap();
+        let request = request.unsigned("connection", "close");
+        stream.write_all(&request.bytes("s3.example")).await.unwrap();
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).await.unwrap();
-        Answer::parse(&bytes)
+        Response::parse(&bytes)
     }
 }
 
 #[tokio::test]
-async fn objects_go_in_and_out_over_tls() {
-    let secured = Secured::start(FrontDoorConfig::default(), &[]).await;
-    secured.send(Call::new("PUT", "/bucket")).await.expect(200, "");
+async fn objects_are_written_and_read_over_tls() {
+    let tls = TlsServer::start(S3ServerConfig::default(), &[]).await;
+    tls.send(Request::new("PUT", "/bucket")).await.expect(200, "");
     let large = "0123456789".repeat(300_000);
-    let put = Call::new("PUT", "/bucket/key").body(large.clone());
-    secured.send(put).await.expect(200, "");
-    assert_eq!(secured.send(Call::new("GET", "/bucket/key")).await.text(), large);
-    // The same object, without TLS.
+    let put = Request::new("PUT", "/bucket/key").body(large.clone());
+    tls.send(put).await.expect(200, "");
+    assert_eq!(tls.send(Request::new("GET", "/bucket/key")).await.text(), large);
+    // The plain HTTP port serves the same object.
     assert_eq!(
-        secured.server.head("/bucket/key").await.header("content-length"),
+        tls.server.head("/bucket/key").await.header("content-length"),
         Some("3000000")
     );
 }
 
 #[tokio::test]
-async fn clients_choose_the_version_of_http() {
-    let secured = Secured::start(FrontDoorConfig::default(), &[b"h2", b"http/1.1"]).await;
-    let mut stream = secured.connect().await;
+async fn alpn_selects_the_http_version() {
+    let tls = TlsServer::start(S3ServerConfig::default(), &[b"h2", b"http/1.1"]).await;
+    let mut stream = tls.connect().await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
-    // The preface and empty settings are answered with the server's settings: a frame of the kind 4.
+    // The server responds to the preface and an empty `SETTINGS` frame with its own `SETTINGS` frame (type 4).
     stream
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await
@@ -109,54 +109,54 @@ async fn clients_choose_the_version_of_http() {
     let mut frame = [0; 9];
     stream.read_exact(&mut frame).await.unwrap();
     assert_eq!(frame[3], 4);
-    let old = Secured::start(FrontDoorConfig::default(), &[b"http/1.1"]).await;
+    let old = TlsServer::start(S3ServerConfig::default(), &[b"http/1.1"]).await;
     assert_eq!(old.connect().await.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
 }
 
 #[tokio::test]
-async fn who_speaks_plain_http_is_told_what_to_write() {
-    let secured = Secured::start(FrontDoorConfig::default(), &[]).await;
-    let mut stream = TcpStream::connect(secured.address).await.unwrap();
-    let call = Call::new("PUT", "/bucket/key").body(vec![0; 10_000]);
-    stream.write_all(&call.bytes("s3.example")).await.unwrap();
-    let answer = Answer::read(&mut stream).await;
-    assert_eq!(answer.status, 400);
-    let length = answer.header("content-length").unwrap().parse().ok();
+async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
+    let tls = TlsServer::start(S3ServerConfig::default(), &[]).await;
+    let mut stream = TcpStream::connect(tls.address).await.unwrap();
+    let request = Request::new("PUT", "/bucket/key").body(vec![0; 10_000]);
+    stream.write_all(&request.bytes("s3.example")).await.unwrap();
+    let response = Response::read(&mut stream).await;
+    assert_eq!(response.status, 400);
+    let length = response.header("content-length").unwrap().parse().ok();
     assert!(
-        Some(answer.body.len()) == length && answer.text().contains("https://"),
-        "{answer:?}"
+        Some(response.body.len()) == length && response.text().contains("https://"),
+        "{response:?}"
     );
 }
 
 #[tokio::test]
-async fn handshakes_that_do_not_happen_end_in_time_and_keep_nobody_out() {
-    let config = FrontDoorConfig {
+async fn stalled_handshakes_time_out_and_do_not_block_other_clients() {
+    let config = S3ServerConfig {
         connections_max: 2,
         header_read_timeout_ms: 2_000,
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
-    let secured = Secured::start(config, &[]).await;
+    let tls = TlsServer::start(config, &[]).await;
     let mut silent = Vec::new();
-    for beginning in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01"] {
-        let mut stream = TcpStream::connect(secured.address).await.unwrap();
-        stream.write_all(beginning).await.unwrap();
+    for prefix in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01"] {
+        let mut stream = TcpStream::connect(tls.address).await.unwrap();
+        stream.write_all(prefix).await.unwrap();
         silent.push(stream);
     }
-    let health = Call::new("GET", "/health").anonymous();
-    let answer = timeout(Duration::from_secs(20), secured.send(health)).await.unwrap();
-    assert_eq!(answer.status, 200);
+    let health = Request::new("GET", "/health").anonymous();
+    let response = timeout(Duration::from_secs(20), tls.send(health)).await.unwrap();
+    assert_eq!(response.status, 200);
     for mut stream in silent {
-        let mut said = Vec::new();
-        let end = stream.read_to_end(&mut said);
-        // Whether it ends in order does not matter here.
+        let mut received = Vec::new();
+        let end = stream.read_to_end(&mut received);
+        // Either a clean close or a reset is acceptable.
         let _ = timeout(Duration::from_secs(20), end).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn policies_compare_the_tls_version() {
-    let secured = Secured::start(FrontDoorConfig::default(), &[]).await;
-    secured.server.put("/bucket", "").await.expect(200, "");
+    let tls = TlsServer::start(S3ServerConfig::default(), &[]).await;
+    tls.server.put("/bucket", "").await.expect(200, "");
     for (effect, version, status) in [
         ("Allow", 1.2, 200),
         ("Allow", 1.3, 403),
@@ -165,12 +165,12 @@ async fn policies_compare_the_tls_version() {
     ] {
         let statement = json!({"Effect": effect, "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::bucket",
             "Condition": {"NumericGreaterThan": {"s3:TlsVersion": version}}});
-        set_policy(&secured.server, statement).await;
-        let call = Call::new("GET", "/bucket").with(|call| call.anonymous = effect == "Allow");
-        let (mut stream, mut response) = (secured.connect().await, Vec::new());
-        let request = call.unsigned("connection", "close").bytes("s3.example");
+        set_policy(&tls.server, statement).await;
+        let request = Request::new("GET", "/bucket").with(|request| request.anonymous = effect == "Allow");
+        let (mut stream, mut response) = (tls.connect().await, Vec::new());
+        let request = request.unsigned("connection", "close").bytes("s3.example");
         stream.write_all(&request).await.unwrap();
         stream.read_to_end(&mut response).await.unwrap();
-        assert_eq!(Answer::parse(&response).status, status, "{effect} {version}");
+        assert_eq!(Response::parse(&response).status, status, "{effect} {version}");
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::unbounded_channel;
 use trellis_s3api::bucket::{Access, EVERYONE, Rate};
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 
-use super::{ITEM, call, servers};
-use crate::common::{Call, GUEST, KEY, Server};
-use crate::rights::grant;
+use super::{ITEM, k2v_request, servers};
+use crate::common::{GUEST, KEY, Request, Server};
+use crate::permissions::grant;
 
 /// The operations that the guest may use on a partition: those that do not return 403.
 async fn allowed(server: &Server, partition: &str) -> String {
@@ -18,22 +18,25 @@ async fn allowed(server: &Server, partition: &str) -> String {
     let batch = |value: Value| json!([{"pk": partition, "sk": "s", "v": value}]).to_string();
     let mut names = Vec::new();
     for (name, request) in [
-        ("index", call("GET", "/bucket")),
-        ("read", call("GET", &item)),
-        ("poll", call("GET", &format!("{item}&causality_token=wrong"))),
+        ("index", k2v_request("GET", "/bucket")),
+        ("read", k2v_request("GET", &item)),
+        ("poll", k2v_request("GET", &format!("{item}&causality_token=wrong"))),
         (
             "poll-range",
-            call("POST", &format!("/bucket/{partition}?poll_range")).body("{}"),
+            k2v_request("POST", &format!("/bucket/{partition}?poll_range")).body("{}"),
         ),
-        ("search", call("POST", "/bucket?search").body(searches.clone())),
-        ("insert", call("PUT", &item)),
-        ("insert-batch", call("POST", "/bucket").body(batch(json!("")))),
-        ("delete", call("DELETE", &item)),
-        ("tombstone", call("POST", "/bucket").body(batch(Value::Null))),
-        ("delete-batch", call("POST", "/bucket?delete").body(searches)),
+        ("search", k2v_request("POST", "/bucket?search").body(searches.clone())),
+        ("insert", k2v_request("PUT", &item)),
+        ("insert-batch", k2v_request("POST", "/bucket").body(batch(json!("")))),
+        ("delete", k2v_request("DELETE", &item)),
+        ("tombstone", k2v_request("POST", "/bucket").body(batch(Value::Null))),
+        ("delete-batch", k2v_request("POST", "/bucket?delete").body(searches)),
     ] {
-        let answer = request.with(|call| call.key = GUEST.to_owned()).send(server).await;
-        names.extend((answer.status != 403).then_some(name));
+        let response = request
+            .with(|request| request.key = GUEST.to_owned())
+            .send(server)
+            .await;
+        names.extend((response.status != 403).then_some(name));
     }
     names.join(" ")
 }
@@ -59,7 +62,7 @@ async fn only_a_grant_gives_access() {
     set_policy(&s3, "Allow", "s3:*", "bucket/*", None).await;
     grant(&s3, EVERYONE, Access::Read);
     assert_eq!(allowed(&k2v, "p").await, "");
-    let anonymous = call("GET", ITEM).anonymous().send(&k2v).await;
+    let anonymous = k2v_request("GET", ITEM).anonymous().send(&k2v).await;
     anonymous.expect_error(403, "AccessDenied", "anonymous");
     grant(&s3, GUEST, Access::Read);
     assert_eq!(allowed(&k2v, "p").await, READS);
@@ -79,28 +82,34 @@ async fn policy_denies_by_action_and_partition_key() {
     set_policy(&s3, "Deny", "s3:DeleteObject", "bucket/*", None).await;
     assert_eq!(allowed(&k2v, "p").await, [READS, INSERTS].join(" "));
 
-    let as_guest = async |request: Call| request.with(|call| call.key = GUEST.to_owned()).send(&k2v).await.status;
+    let as_guest = async |request: Request| {
+        request
+            .with(|request| request.key = GUEST.to_owned())
+            .send(&k2v)
+            .await
+            .status
+    };
     let outside_home = json!({"StringNotLike": {"s3:prefix": "home/*"}});
     set_policy(&s3, "Deny", "s3:ListBucket", "bucket", Some(outside_home)).await;
-    assert_eq!(as_guest(call("GET", "/bucket")).await, 403);
-    assert_eq!(as_guest(call("GET", "/bucket?prefix=home%2F")).await, 200);
+    assert_eq!(as_guest(k2v_request("GET", "/bucket")).await, 403);
+    assert_eq!(as_guest(k2v_request("GET", "/bucket?prefix=home%2F")).await, 200);
     // K2V does not act on this header, so it must not satisfy the condition.
     let unencrypted = json!({"Null": {"s3:x-amz-server-side-encryption": "true"}});
     set_policy(&s3, "Deny", "s3:PutObject", "bucket/*", Some(unencrypted)).await;
-    let insert = call("PUT", ITEM).header("x-amz-server-side-encryption", "AES256");
+    let insert = k2v_request("PUT", ITEM).header("x-amz-server-side-encryption", "AES256");
     assert_eq!(as_guest(insert).await, 403);
 }
 
 #[tokio::test]
 async fn signature_is_for_the_k2v_service_and_the_twice_encoded_path() {
     let (s3, k2v) = servers().await;
-    let for_s3 = Call::new("PUT", ITEM).send(&k2v).await;
+    let for_s3 = Request::new("PUT", ITEM).send(&k2v).await;
     for_s3.expect_error(400, "AuthorizationHeaderMalformed", "belongs to \"k2v\"");
-    call("PUT", ITEM)
+    k2v_request("PUT", ITEM)
         .send(&s3)
         .await
         .expect(400, "AuthorizationHeaderMalformed");
-    let version_2 = call("PUT", ITEM).anonymous().header("authorization", "AWS a:b");
+    let version_2 = k2v_request("PUT", ITEM).anonymous().header("authorization", "AWS a:b");
     version_2.send(&k2v).await.expect_error(400, "InvalidRequest", "AWS4");
     // The path that is sent, the path that is signed, and the statuses with a header and with a presigned URL.
     for (sent, signed, statuses) in [
@@ -111,8 +120,8 @@ async fn signature_is_for_the_k2v_service_and_the_twice_encoded_path() {
         ("/bucket/.", "/bucket/", [204, 403]),
         ("/bucket/..", "/", [204, 403]),
     ] {
-        let request =
-            call("PUT", &format!("{sent}?sort_key=s")).with(|call| call.signed_path = Some(signed.to_owned()));
+        let request = k2v_request("PUT", &format!("{sent}?sort_key=s"))
+            .with(|request| request.signed_path = Some(signed.to_owned()));
         let presigned = request.clone().presigned(&k2v, 60).send(&k2v).await;
         assert_eq!(
             [request.send(&k2v).await.status, presigned.status],
@@ -129,29 +138,29 @@ async fn cors_rules_apply_to_preflights_writes_and_errors() {
                  <AllowedMethod>PUT</AllowedMethod></CORSRule></CORSConfiguration>";
     s3.put("/bucket?cors", rules).await.expect(200, "");
     let preflight = |method: &str| {
-        let request = call("OPTIONS", ITEM).anonymous();
+        let request = k2v_request("OPTIONS", ITEM).anonymous();
         request.header("access-control-request-method", method)
     };
     for (request, status, is_allowed) in [
         (preflight("PUT"), 200, true),
         (preflight("DELETE"), 400, false),
-        (call("PUT", ITEM), 204, true),
-        (call("PUT", ITEM).anonymous(), 403, true),
-        (call("GET", ITEM), 200, false),
+        (k2v_request("PUT", ITEM), 204, true),
+        (k2v_request("PUT", ITEM).anonymous(), 403, true),
+        (k2v_request("GET", ITEM), 200, false),
     ] {
-        let answer = request.header("origin", "https://app").send(&k2v).await;
-        let origin = answer.header("access-control-allow-origin");
-        assert_eq!((answer.status, origin), (status, is_allowed.then_some("https://app")));
+        let response = request.header("origin", "https://app").send(&k2v).await;
+        let origin = response.header("access-control-allow-origin");
+        assert_eq!((response.status, origin), (status, is_allowed.then_some("https://app")));
     }
 }
 
 #[tokio::test]
 async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not() {
     let ((log, mut records), (count, mut counted)) = (unbounded_channel(), unbounded_channel());
-    let config = FrontDoorConfig {
+    let config = S3ServerConfig {
         log_request: Some(Arc::new(move |record| _ = log.send(record))),
         served: Arc::new(move |served| _ = count.send((served.operation, served.status))),
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let s3 = Server::start_with(config).await;
     s3.put("/bucket", "").await.expect(200, "");
@@ -160,10 +169,13 @@ async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not(
         requests: None,
         bytes: Some(1),
     };
-    k2v.door.store().limit_key(KEY, one_byte_per_second);
-    assert_eq!(call("GET", "/health").anonymous().send(&k2v).await.status, 200);
-    assert_eq!(call("PUT", ITEM).body([0; 1000]).send(&k2v).await.status, 204);
-    call("GET", ITEM).send(&k2v).await.expect_error(503, "SlowDown", "");
+    k2v.api.store().limit_key(KEY, one_byte_per_second);
+    assert_eq!(k2v_request("GET", "/health").anonymous().send(&k2v).await.status, 200);
+    assert_eq!(k2v_request("PUT", ITEM).body([0; 1000]).send(&k2v).await.status, 204);
+    k2v_request("GET", ITEM)
+        .send(&k2v)
+        .await
+        .expect_error(503, "SlowDown", "");
     for expected in [("CreateBucket", 200), ("InsertItem", 204), ("none", 503)] {
         assert_eq!(counted.recv().await, Some(expected));
         let record = records.recv().await.unwrap();

@@ -6,7 +6,7 @@ mod ranges;
 
 use serde_json::{Value, json};
 
-use crate::common::{Answer, Call, Server, Service};
+use crate::common::{Request, Response, Server, Service};
 
 const ITEM: &str = "/bucket/p?sort_key=s";
 const TOKEN: &str = "x-garage-causality-token";
@@ -21,26 +21,27 @@ async fn servers() -> (Server, Server) {
 }
 
 /// A request that is signed for K2V. The path must be percent-encoded.
-pub(crate) fn call(method: &str, path: &str) -> Call {
+pub(crate) fn k2v_request(method: &str, path: &str) -> Request {
     let signed_path = path.split('?').next().unwrap().replace('%', "%25");
-    Call::new(method, path).with(|call| (call.service, call.signed_path) = (Service::K2v, Some(signed_path)))
+    Request::new(method, path)
+        .with(|request| (request.service, request.signed_path) = (Service::K2v, Some(signed_path)))
 }
 
-async fn post(server: &Server, path: &str, body: Value) -> Answer {
-    call("POST", path).body(body.to_string()).send(server).await
+async fn post(server: &Server, path: &str, body: Value) -> Response {
+    k2v_request("POST", path).body(body.to_string()).send(server).await
 }
 
 /// Inserts a value into [`ITEM`], or deletes it.
 async fn write(server: &Server, value: Option<&str>, token: &str) {
-    let request = call(value.map_or("DELETE", |_| "PUT"), ITEM).header(TOKEN, token);
+    let request = k2v_request(value.map_or("DELETE", |_| "PUT"), ITEM).header(TOKEN, token);
     assert_eq!(request.body(value.unwrap_or_default()).send(server).await.status, 204);
 }
 
-async fn read(server: &Server, accept: &str) -> Answer {
-    call("GET", ITEM).header("accept", accept).send(server).await
+async fn read(server: &Server, accept: &str) -> Response {
+    k2v_request("GET", ITEM).header("accept", accept).send(server).await
 }
 
-impl Answer {
+impl Response {
     #[track_caller]
     fn json(&self) -> Value {
         assert_eq!(self.header("content-type"), Some(JSON), "{self:?}");
@@ -101,9 +102,9 @@ async fn accept_selects_the_format_of_an_item() {
         ];
         for (accepts, (status, body)) in formats.into_iter().zip(expected) {
             for accept in accepts {
-                let answer = read(&k2v, accept).await;
-                assert_eq!((answer.status, answer.text().as_str()), (status, body), "{accept}");
-                assert!(!answer.token().is_empty());
+                let response = read(&k2v, accept).await;
+                assert_eq!((response.status, response.text().as_str()), (status, body), "{accept}");
+                assert!(!response.token().is_empty());
             }
         }
     };
@@ -120,10 +121,10 @@ async fn accept_selects_the_format_of_an_item() {
 async fn keys_are_decoded_once_and_repeated_without_escapes() {
     let (_s3, k2v) = servers().await;
     for path in ["/bucket//a/%C3%A9%2540", "/bucket/%2Fx"] {
-        let written = call("PUT", &format!("{path}?sort_key=s")).send(&k2v).await;
+        let written = k2v_request("PUT", &format!("{path}?sort_key=s")).send(&k2v).await;
         assert_eq!(written.status, 204, "{}", written.text());
     }
-    let index = call("GET", "/bucket").send(&k2v).await.text();
+    let index = k2v_request("GET", "/bucket").send(&k2v).await.text();
     assert!(
         index.contains(r#""pk":"/x""#) && index.contains(r#""pk":"a/é%40""#),
         "{index}"
@@ -135,32 +136,44 @@ async fn malformed_item_request_is_rejected_and_writes_nothing() {
     let (_s3, k2v) = servers().await;
     let long = "k".repeat(1025);
     for (request, message) in [
-        (call("PUT", "/bucket/p"), "sort_key is required"),
-        (call("PUT", "/bucket/p?sort_key="), "must not be empty"),
-        (call("PUT", "/bucket/?sort_key=s"), "No K2V operation"),
-        (call("PATCH", ITEM), "No K2V operation"),
-        (call("PUT", "/bucket/p?sort_key=a&sort_key=b"), "repeated"),
-        (call("PUT", "/bucket/%FF?sort_key=s"), "URI"),
-        (call("PUT", &format!("/bucket/{long}?sort_key=s")), "limit is 1024"),
-        (call("PUT", &format!("/bucket/p?sort_key={long}")), "limit is 1024"),
-        (call("PUT", ITEM).header(TOKEN, "wrong"), "token"),
-        (call("PUT", ITEM).header(TOKEN, "1".repeat(65_537)), "limit is 65536"),
-        (call("PUT", ITEM).header("content-length", "1048577"), "1048576 bytes"),
+        (k2v_request("PUT", "/bucket/p"), "sort_key is required"),
+        (k2v_request("PUT", "/bucket/p?sort_key="), "must not be empty"),
+        (k2v_request("PUT", "/bucket/?sort_key=s"), "No K2V operation"),
+        (k2v_request("PATCH", ITEM), "No K2V operation"),
+        (k2v_request("PUT", "/bucket/p?sort_key=a&sort_key=b"), "repeated"),
+        (k2v_request("PUT", "/bucket/%FF?sort_key=s"), "URI"),
         (
-            call("GET", &format!("{ITEM}&causality_token=0&timeout=1.5")),
+            k2v_request("PUT", &format!("/bucket/{long}?sort_key=s")),
+            "limit is 1024",
+        ),
+        (
+            k2v_request("PUT", &format!("/bucket/p?sort_key={long}")),
+            "limit is 1024",
+        ),
+        (k2v_request("PUT", ITEM).header(TOKEN, "wrong"), "token"),
+        (
+            k2v_request("PUT", ITEM).header(TOKEN, "1".repeat(65_537)),
+            "limit is 65536",
+        ),
+        (
+            k2v_request("PUT", ITEM).header("content-length", "1048577"),
+            "1048576 bytes",
+        ),
+        (
+            k2v_request("GET", &format!("{ITEM}&causality_token=0&timeout=1.5")),
             "whole number",
         ),
-        (call("GET", &format!("{ITEM}&causality_token=wrong")), "token"),
-        (call("GET", "/"), "bucket"),
+        (k2v_request("GET", &format!("{ITEM}&causality_token=wrong")), "token"),
+        (k2v_request("GET", "/"), "bucket"),
     ] {
         request.send(&k2v).await.expect_error(400, "InvalidRequest", message);
     }
-    let altered = call("PUT", ITEM).hash(&"0".repeat(64)).body("a");
+    let altered = k2v_request("PUT", ITEM).hash(&"0".repeat(64)).body("a");
     altered.send(&k2v).await.expect_error(400, "InvalidDigest", "");
-    let mode = call("GET", ITEM).header("x-garage-non-monotonic-read", "yes");
+    let mode = k2v_request("GET", ITEM).header("x-garage-non-monotonic-read", "yes");
     mode.send(&k2v).await.expect_error(400, "InvalidNonMonotonicRead", "");
     assert_eq!(
-        call("GET", "/bucket").send(&k2v).await.json()["partitionKeys"],
+        k2v_request("GET", "/bucket").send(&k2v).await.json()["partitionKeys"],
         json!([])
     );
 }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use http_body_util::Empty;
-use hyper::Request;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
@@ -10,23 +9,23 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
-use super::{ITEM, call, post, servers, write};
-use crate::common::{Answer, Call, Server};
+use super::{ITEM, k2v_request, post, servers, write};
+use crate::common::{Request, Response, Server};
 
-/// A poll for any write after the one with this number, which is a token of the store in memory.
-fn poll_after(token: u64) -> Call {
-    call("GET", &format!("{ITEM}&causality_token={token}"))
+/// A poll for any write after the one with this number. The in-memory store uses write numbers as tokens.
+fn poll_after(token: u64) -> Request {
+    k2v_request("GET", &format!("{ITEM}&causality_token={token}"))
 }
 
 async fn until_waiting(server: &Server, polls: usize) {
-    while server.door.store().waiting_polls() != polls {
+    while server.api.store().waiting_polls() != polls {
         yield_now().await;
     }
 }
 
 /// Sends the requests on a new connection, and returns when one of them waits.
-async fn start(server: &Server, requests: &[Call]) -> TcpStream {
-    let (mut stream, waiting) = (server.connect().await, server.door.store().waiting_polls());
+async fn start(server: &Server, requests: &[Request]) -> TcpStream {
+    let (mut stream, waiting) = (server.connect().await, server.api.store().waiting_polls());
     let bytes: Vec<_> = requests.iter().map(|request| request.bytes("host")).collect();
     stream.write_all(&bytes.concat()).await.unwrap();
     until_waiting(server, waiting + 1).await;
@@ -36,8 +35,8 @@ async fn start(server: &Server, requests: &[Call]) -> TcpStream {
 #[tokio::test]
 async fn connection_serves_pipelined_requests_around_waiting_polls() {
     let (_s3, k2v) = servers().await;
-    let mut stream = start(&k2v, &[call("GET", ITEM), poll_after(0), poll_after(1)]).await;
-    let last = call("GET", "/bucket").unsigned("connection", "close");
+    let mut stream = start(&k2v, &[k2v_request("GET", ITEM), poll_after(0), poll_after(1)]).await;
+    let last = k2v_request("GET", "/bucket").unsigned("connection", "close");
     stream.write_all(&last.bytes("host")).await.unwrap();
     write(&k2v, Some("a"), "").await;
     let mut received = Vec::new();
@@ -67,11 +66,11 @@ async fn range_poll_returns_everything_and_then_only_changes() {
     let all = post(&k2v, "/bucket/p?poll_range", json!({"prefix": "b"})).await.json();
     assert_eq!(all["items"], json!([{"sk": "b1", "ct": "2", "v": [""]}]));
     let query = json!({"prefix": "b", "seenMarker": all["seenMarker"]});
-    let poll = call("SEARCH", "/bucket/p?poll_range").body(query.to_string());
+    let poll = k2v_request("SEARCH", "/bucket/p?poll_range").body(query.to_string());
     let mut stream = start(&k2v, &[poll.unsigned("connection", "close")]).await;
     insert("c").await;
     insert("b2").await;
-    let changes = Answer::read(&mut stream).await.json();
+    let changes = Response::read(&mut stream).await.json();
     assert_eq!(changes["items"], json!([{"sk": "b2", "ct": "4", "v": [""]}]));
     let outside = post(&k2v, "/bucket/p?poll_range", json!({"prefix": "b", "start": "a"})).await;
     outside.expect_error(400, "InvalidRequest", "prefix");
@@ -80,25 +79,25 @@ async fn range_poll_returns_everything_and_then_only_changes() {
 #[tokio::test]
 async fn poll_outlasts_the_connection_timeouts_and_ends_with_304() {
     let (_s3, k2v) = servers().await;
-    let poll = call("GET", &format!("{ITEM}&causality_token=0&timeout=600"));
+    let poll = k2v_request("GET", &format!("{ITEM}&causality_token=0&timeout=600"));
     let mut stream = start(&k2v, &[poll.unsigned("connection", "close")]).await;
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(599)).await;
-    assert_eq!(k2v.door.store().waiting_polls(), 1);
+    assert_eq!(k2v.api.store().waiting_polls(), 1);
     tokio::time::advance(std::time::Duration::from_secs(2)).await;
     tokio::time::resume();
-    assert_eq!(Answer::read(&mut stream).await.status, 304);
+    assert_eq!(Response::read(&mut stream).await.status, 304);
 }
 
 #[tokio::test]
-async fn poll_is_dropped_on_disconnect_and_answered_on_shutdown() {
+async fn poll_is_dropped_on_disconnect_and_returns_304_on_shutdown() {
     let (_s3, k2v) = servers().await;
     let abandoned = start(&k2v, &[poll_after(0)]).await;
     let mut open = start(&k2v, &[poll_after(0).unsigned("connection", "close")]).await;
     drop(abandoned);
     until_waiting(&k2v, 1).await;
     k2v.stop().await;
-    assert_eq!(Answer::read(&mut open).await.status, 304);
+    assert_eq!(Response::read(&mut open).await.status, 304);
 }
 
 #[tokio::test]
@@ -107,7 +106,7 @@ async fn poll_works_over_http_2() {
     let io = TokioIo::new(k2v.connect().await);
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
     let poll = poll_after(0);
-    let mut request = Request::get(format!("http://host{}", poll.path));
+    let mut request = hyper::Request::get(format!("http://host{}", poll.path));
     for (name, value) in poll.signed("host").0 {
         request = request.header(name, value);
     }

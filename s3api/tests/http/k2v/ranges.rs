@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{call, post, servers};
+use super::{k2v_request, post, servers};
 use crate::common::Server;
 
 /// Fills the partition `p`: `ab` has two values, `c` is deleted, and the other items have one value.
@@ -50,7 +50,7 @@ async fn searches_apply_bounds_and_filters_before_the_limit() {
     cases
         .iter_mut()
         .for_each(|(search, ..)| search["partitionKey"] = json!("p"));
-    // More searches than run concurrently.
+    // The batch has more searches than the server runs concurrently.
     let searches: Vec<_> = cases.iter().cycle().take(100).map(|(search, ..)| search).collect();
     let results = post(&k2v, "/bucket?search", json!(searches)).await.json();
     assert_eq!(results.as_array().unwrap().len(), 100);
@@ -64,7 +64,10 @@ async fn searches_apply_bounds_and_filters_before_the_limit() {
         "items": [{"sk": "ab", "ct": "5", "v": ["eA==", "eXk="]}], "more": false, "nextStart": null,
     });
     assert_eq!(results[2], expected);
-    assert_eq!(call("SEARCH", "/bucket").body("[]").send(&k2v).await.json(), json!([]));
+    assert_eq!(
+        k2v_request("SEARCH", "/bucket").body("[]").send(&k2v).await.json(),
+        json!([])
+    );
 }
 
 #[tokio::test]
@@ -76,12 +79,15 @@ async fn index_counts_the_partitions_with_live_values() {
         "partitionKeys": [{"pk": "p", "entries": 4, "conflicts": 1, "values": 5, "bytes": 6}],
         "more": true, "nextStart": "q",
     });
-    assert_eq!(call("GET", "/bucket?limit=1&prefix=").send(&k2v).await.json(), expected);
-    let reversed = call("GET", "/bucket?limit=1&reverse=true").send(&k2v).await;
+    assert_eq!(
+        k2v_request("GET", "/bucket?limit=1&prefix=").send(&k2v).await.json(),
+        expected
+    );
+    let reversed = k2v_request("GET", "/bucket?limit=1&reverse=true").send(&k2v).await;
     assert_eq!(reversed.json()["nextStart"], "p");
     for query in ["limit=-1", "reverse=1", "prefix=a&start=b"] {
-        let answer = call("GET", &format!("/bucket?{query}")).send(&k2v).await;
-        answer.expect_error(400, "InvalidRequest", "must");
+        let response = k2v_request("GET", &format!("/bucket?{query}")).send(&k2v).await;
+        response.expect_error(400, "InvalidRequest", "must");
     }
 }
 
@@ -95,9 +101,9 @@ async fn range_of_several_pages_is_streamed_and_deleted_completely() {
         .collect();
     assert_eq!(post(&k2v, "/bucket", json!(items)).await.status, 204);
     let all = json!([{"partitionKey": "p"}]);
-    let answer = post(&k2v, "/bucket?search", all.clone()).await;
-    assert_eq!(answer.header("transfer-encoding"), Some("chunked"));
-    assert_eq!(sort_keys(&answer.json()[0]), keys.collect::<Vec<_>>().join(" "));
+    let response = post(&k2v, "/bucket?search", all.clone()).await;
+    assert_eq!(response.header("transfer-encoding"), Some("chunked"));
+    assert_eq!(sort_keys(&response.json()[0]), keys.collect::<Vec<_>>().join(" "));
 
     let deletions = json!([
         {"partitionKey": "p", "start": "0002"},
@@ -115,7 +121,7 @@ async fn range_of_several_pages_is_streamed_and_deleted_completely() {
 async fn batch_with_one_invalid_entry_changes_nothing() {
     let (_s3, k2v) = servers().await;
     fill(&k2v).await;
-    let before = call("GET", "/bucket").send(&k2v).await.json();
+    let before = k2v_request("GET", "/bucket").send(&k2v).await.json();
     let insert = ("/bucket", json!({"pk": "new", "sk": "a", "v": "eA=="}));
     let delete = ("/bucket?delete", json!({"partitionKey": "p"}));
     for ((path, valid), invalid, message) in [
@@ -154,15 +160,15 @@ async fn batch_with_one_invalid_entry_changes_nothing() {
             "begin with the prefix",
         ),
     ] {
-        let answer = post(&k2v, path, json!([valid, invalid])).await;
-        answer.expect_error(400, "InvalidRequest", message);
+        let response = post(&k2v, path, json!([valid, invalid])).await;
+        response.expect_error(400, "InvalidRequest", message);
     }
     let too_many = post(&k2v, "/bucket", json!(vec![&insert.1; 10_001])).await;
     too_many.expect_error(400, "InvalidRequest", "10000 entries");
-    let trailing = call("POST", "/bucket").body(format!("[{}]]", insert.1));
+    let trailing = k2v_request("POST", "/bucket").body(format!("[{}]]", insert.1));
     trailing
         .send(&k2v)
         .await
         .expect_error(400, "InvalidRequest", "trailing");
-    assert_eq!(call("GET", "/bucket").send(&k2v).await.json(), before);
+    assert_eq!(k2v_request("GET", "/bucket").send(&k2v).await.json(), before);
 }

@@ -1,6 +1,6 @@
 //! Annotations of objects.
 
-use crate::common::{Answer, Call, GUEST, Server};
+use crate::common::{GUEST, Request, Response, Server};
 
 const PATH: &str = "/bucket/key?annotation&annotationName=labels";
 
@@ -23,7 +23,7 @@ async fn names(server: &Server, path: &str) -> Vec<String> {
 async fn an_annotation_is_written_read_listed_and_deleted() {
     let server = annotated().await;
     let before = server.get("/bucket/key").await;
-    let put = Call::new("PUT", PATH).header("x-amz-checksum-crc32", "NhCmhg==");
+    let put = Request::new("PUT", PATH).header("x-amz-checksum-crc32", "NhCmhg==");
     let put = put.body("hello").send(&server).await;
     put.expect(200, "");
     assert_eq!(put.header("x-amz-checksum-crc32"), Some("NhCmhg=="));
@@ -31,7 +31,7 @@ async fn an_annotation_is_written_read_listed_and_deleted() {
         (put.element("Key"), put.element("AnnotationName")),
         (Some("key".to_owned()), Some("labels".to_owned()))
     );
-    let get = Call::new("GET", PATH).header("x-amz-checksum-mode", "ENABLED");
+    let get = Request::new("GET", PATH).header("x-amz-checksum-mode", "ENABLED");
     let get = get.send(&server).await;
     assert_eq!((get.status, get.text().as_str()), (200, "hello"));
     assert_eq!(get.header("x-amz-checksum-crc32"), Some("NhCmhg=="));
@@ -57,7 +57,7 @@ async fn an_annotation_is_written_read_listed_and_deleted() {
 }
 
 #[tokio::test]
-async fn limits_are_those_of_s3() {
+async fn annotation_limits_match_s3() {
     let server = annotated().await;
     let put = |name: String, text: Vec<u8>| {
         let path = format!("/bucket/key?annotation&annotationName={name}");
@@ -94,7 +94,7 @@ async fn limits_are_those_of_s3() {
     list("continuation-token=%25").await.expect(400, "InvalidArgument");
     let (mut found, mut token) = (0, String::new());
     loop {
-        let page: Answer = list(&format!(
+        let page: Response = list(&format!(
             "annotation-prefix=n&continuation-token={token}&max-annotation-results=400"
         ))
         .await;
@@ -108,36 +108,38 @@ async fn limits_are_those_of_s3() {
 }
 
 #[tokio::test]
-async fn a_condition_is_about_the_object() {
+async fn annotation_condition_is_evaluated_on_the_object() {
     let server = annotated().await;
     let etag = server.head("/bucket/key").await.header("etag").unwrap().to_owned();
     for (etag, put, delete) in [("\"other\"", 412, 412), (etag.as_str(), 200, 204)] {
         for (method, status) in [("PUT", put), ("DELETE", delete)] {
-            let call = Call::new(method, PATH).header("x-amz-object-if-match", etag).body("x");
-            assert_eq!(call.send(&server).await.status, status, "{method} {etag}");
+            let request = Request::new(method, PATH)
+                .header("x-amz-object-if-match", etag)
+                .body("x");
+            assert_eq!(request.send(&server).await.status, status, "{method} {etag}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_copy_has_them_unless_they_are_excluded() {
+async fn copy_inherits_annotations_unless_they_are_excluded() {
     let server = annotated().await;
     let copy = |directive: &str| {
-        let call = Call::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
-        call.header("x-amz-object-annotation-directive", directive)
+        let request = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
+        request.header("x-amz-object-annotation-directive", directive)
     };
     for (directive, wanted) in [("COPY", vec!["labels"]), ("EXCLUDE", Vec::new()), ("", vec!["labels"])] {
         copy(directive).send(&server).await.expect(200, "");
         assert_eq!(names(&server, "/bucket/copy").await, wanted, "{directive:?}");
     }
     copy("REPLACE").send(&server).await.expect(400, "InvalidArgument");
-    // A new object has none of the old ones.
+    // Overwriting an object removes its annotations.
     server.put("/bucket/copy", "new").await.expect(200, "");
     assert!(names(&server, "/bucket/copy").await.is_empty());
 }
 
 #[tokio::test]
-async fn policies_know_them() {
+async fn annotations_need_their_own_policy_actions() {
     let server = annotated().await;
     server.put("/bucket/plain", "hello").await.expect(200, "");
     let policy = |actions: &str| {
@@ -146,16 +148,16 @@ async fn policies_know_them() {
                 "Resource": "arn:aws:s3:::bucket/*"}}]}}"#
         )
     };
-    let guest = |call: Call| call.with(|call| call.key = GUEST.to_owned());
+    let guest = |request: Request| request.with(|request| request.key = GUEST.to_owned());
     let copy = |from: &str| {
-        let copy = Call::new("PUT", "/bucket/copy").header("x-amz-copy-source", from);
+        let copy = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", from);
         guest(copy)
     };
     let objects = r#""s3:GetObject", "s3:PutObject""#;
     server.put("/bucket?policy", policy(objects)).await.expect(204, "");
     for method in ["GET", "PUT", "DELETE"] {
-        let call = guest(Call::new(method, PATH)).body("x");
-        call.send(&server).await.expect(403, "AccessDenied");
+        let request = guest(Request::new(method, PATH)).body("x");
+        request.send(&server).await.expect(403, "AccessDenied");
     }
     copy("/bucket/key").send(&server).await.expect(403, "AccessDenied");
     copy("/bucket/plain").send(&server).await.expect(200, "");
@@ -163,12 +165,12 @@ async fn policies_know_them() {
         r#"{objects}, "s3:GetObjectAnnotation", "s3:PutObjectAnnotation""#
     ));
     server.put("/bucket?policy", all).await.expect(204, "");
-    guest(Call::new("GET", PATH)).send(&server).await.expect(200, "");
-    guest(Call::new("DELETE", PATH))
+    guest(Request::new("GET", PATH)).send(&server).await.expect(200, "");
+    guest(Request::new("DELETE", PATH))
         .send(&server)
         .await
         .expect(403, "AccessDenied");
-    guest(Call::new("GET", "/bucket/key?annotation"))
+    guest(Request::new("GET", "/bucket/key?annotation"))
         .send(&server)
         .await
         .expect(403, "AccessDenied");
@@ -177,9 +179,9 @@ async fn policies_know_them() {
 }
 
 #[tokio::test]
-async fn they_are_encrypted_like_their_object() {
+async fn annotations_are_encrypted_like_their_object() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").header("x-amz-server-side-encryption", "AES256");
+    let put = Request::new("PUT", "/bucket/key").header("x-amz-server-side-encryption", "AES256");
     put.body("hello").send(&server).await.expect(200, "");
     let put = server.put(PATH, "secret").await;
     assert_eq!(put.header("x-amz-server-side-encryption"), Some("AES256"));
@@ -188,7 +190,7 @@ async fn they_are_encrypted_like_their_object() {
         (get.text().as_str(), get.header("x-amz-server-side-encryption")),
         ("secret", Some("AES256"))
     );
-    let copy = Call::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
+    let copy = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
     copy.send(&server).await.expect(200, "");
     let copied = server.get("/bucket/copy?annotation&annotationName=labels").await;
     assert_eq!(

@@ -1,28 +1,28 @@
-//! GetObjectAttributes tells what was asked for, of objects in one piece and in parts.
+//! `GetObjectAttributes` on single-part and multipart objects.
 
 use trellis_s3api::checksum::{Algorithm, Checksum};
 
-use crate::common::{Answer, Call, Server};
+use crate::common::{Request, Response, Server};
 
 const PART_BYTES: usize = 5 << 20;
 
-async fn attributes(server: &Server, path: &str, wanted: &str, more: &[(&str, &str)]) -> Answer {
-    let mut call = Call::new("GET", &format!("{path}?attributes")).header("x-amz-object-attributes", wanted);
+async fn attributes(server: &Server, path: &str, wanted: &str, more: &[(&str, &str)]) -> Response {
+    let mut request = Request::new("GET", &format!("{path}?attributes")).header("x-amz-object-attributes", wanted);
     for (name, value) in more {
-        call = call.header(name, *value);
+        request = request.header(name, *value);
     }
-    call.send(server).await
+    request.send(server).await
 }
 
-fn sum(body: &[u8]) -> String {
+fn checksum(body: &[u8]) -> String {
     Checksum::of(Algorithm::Sha256, body).to_base64()
 }
 
 #[tokio::test]
-async fn what_is_named_is_told_of_an_object_in_one_piece() {
+async fn single_part_object_returns_the_requested_attributes() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").body("hello");
-    let put = put.header("x-amz-checksum-sha256", sum(b"hello"));
+    let put = Request::new("PUT", "/bucket/key").body("hello");
+    let put = put.header("x-amz-checksum-sha256", checksum(b"hello"));
     put.header("x-amz-storage-class", "STANDARD_IA")
         .send(&server)
         .await
@@ -35,15 +35,15 @@ async fn what_is_named_is_told_of_an_object_in_one_piece() {
         &[],
     )
     .await;
-    let told = ["ETag", "ChecksumSHA256", "ChecksumType", "StorageClass", "ObjectSize"].map(|name| all.element(name));
-    let right = [
+    let actual = ["ETag", "ChecksumSHA256", "ChecksumType", "StorageClass", "ObjectSize"].map(|name| all.element(name));
+    let expected = [
         "5d41402abc4b2a76b9719d911017c592",
-        &sum(b"hello"),
+        &checksum(b"hello"),
         "FULL_OBJECT",
         "STANDARD_IA",
         "5",
     ];
-    assert_eq!(told, right.map(|text| Some(text.to_owned())), "{}", all.text());
+    assert_eq!(actual, expected.map(|text| Some(text.to_owned())), "{}", all.text());
     assert!(all.header("last-modified").is_some() && all.element("ObjectParts").is_none());
 
     let size = attributes(&server, "/bucket/key", "ObjectSize", &[]).await;
@@ -62,20 +62,20 @@ async fn what_is_named_is_told_of_an_object_in_one_piece() {
 }
 
 #[tokio::test]
-async fn parts_with_checksums_are_told_page_by_page() {
+async fn multipart_object_returns_its_parts_and_checksums_in_pages() {
     let server = Server::start().await;
     let path = "/bucket/parts";
-    let begin = Call::new("POST", &format!("{path}?uploads")).header("x-amz-checksum-algorithm", "SHA256");
-    let upload = begin.send(&server).await.element("UploadId").unwrap();
+    let initiate = Request::new("POST", &format!("{path}?uploads")).header("x-amz-checksum-algorithm", "SHA256");
+    let upload = initiate.send(&server).await.element("UploadId").unwrap();
     let bodies = [vec![1; PART_BYTES], vec![2; PART_BYTES], vec![3; 7]];
     let mut parts = String::new();
     for (number, body) in [2, 5, 9].into_iter().zip(&bodies) {
-        let put = Call::new("PUT", &format!("{path}?partNumber={number}&uploadId={upload}")).body(body.clone());
-        let answer = put.header("x-amz-checksum-sha256", sum(body)).send(&server).await;
+        let put = Request::new("PUT", &format!("{path}?partNumber={number}&uploadId={upload}")).body(body.clone());
+        let response = put.header("x-amz-checksum-sha256", checksum(body)).send(&server).await;
         parts.push_str(&format!(
             "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag><ChecksumSHA256>{}</ChecksumSHA256></Part>",
-            answer.header("etag").unwrap(),
-            sum(body)
+            response.header("etag").unwrap(),
+            checksum(body)
         ));
     }
     let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
@@ -90,9 +90,9 @@ async fn parts_with_checksums_are_told_page_by_page() {
     assert_eq!(all.elements("Size")[2], "7");
     assert_eq!(all.element("IsTruncated").unwrap(), "false");
     assert_eq!(all.element("ChecksumType").unwrap(), "COMPOSITE");
-    let sums = all.elements("ChecksumSHA256");
-    assert_eq!(sums.len(), 4, "{}", all.text());
-    assert!(sums.contains(&sum(&bodies[2])) && sums.iter().all(|sum| !sum.contains('-')));
+    let checksums = all.elements("ChecksumSHA256");
+    assert_eq!(checksums.len(), 4, "{}", all.text());
+    assert!(checksums.contains(&checksum(&bodies[2])) && checksums.iter().all(|checksum| !checksum.contains('-')));
 
     let third = server.get(&format!("{path}?partNumber=3")).await;
     assert_eq!(third.body, bodies[2], "parts are read by the same numbers");

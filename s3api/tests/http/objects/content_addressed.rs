@@ -4,13 +4,13 @@ use base64_simd::STANDARD;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use trellis_s3api::checksum::{Algorithm, Checksum};
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 use trellis_s3api::object::hex;
 
-use super::with;
-use crate::common::{Answer, Call, GUEST, Server};
+use super::send;
+use crate::common::{GUEST, Request, Response, Server};
 use crate::forms;
-use crate::rights::condition_keys::set_policy;
+use crate::permissions::condition_keys::set_policy;
 use crate::settings::websites::Site;
 
 const HEADER: &str = "x-trellis-content-addressed";
@@ -20,14 +20,14 @@ const DELETE: &str = "<Delete><Object><Key>KEY</Key></Object></Delete>";
 
 /// A server with a content-addressed bucket named `bucket`.
 async fn start(kind: &str) -> Server {
-    let server = Server::start_with(FrontDoorConfig::default()).await;
+    let server = Server::start_with(S3ServerConfig::default()).await;
     let created = create(&server, "/bucket", kind).await;
     assert_eq!((created.status, created.header(HEADER)), (200, Some(kind)));
     server
 }
 
-async fn create(server: &Server, path: &str, kind: &str) -> Answer {
-    with(server, "PUT", path, &[(HEADER, kind)]).await
+async fn create(server: &Server, path: &str, kind: &str) -> Response {
+    send(server, "PUT", path, &[(HEADER, kind)]).await
 }
 
 fn hash(content: impl AsRef<[u8]>) -> String {
@@ -39,8 +39,8 @@ fn path_of(content: impl AsRef<[u8]>) -> String {
 }
 
 /// Requests that upload `content` to `path`, each of which is valid in an ordinary bucket.
-fn uploads(server: &Server, path: &str, content: &str) -> Vec<Call> {
-    let put = Call::new("PUT", path).body(content);
+fn uploads(server: &Server, path: &str, content: &str) -> Vec<Request> {
+    let put = Request::new("PUT", path).body(content);
     let unsigned = put.clone().hash("UNSIGNED-PAYLOAD");
     let sum = |algorithm| Checksum::of(algorithm, content.as_bytes()).to_base64();
     let crc = sum(Algorithm::Crc32);
@@ -87,7 +87,7 @@ async fn every_kind_of_upload_must_hash_to_its_key() {
 #[tokio::test]
 async fn declared_hash_does_not_replace_verification() {
     let server = start("true").await;
-    let put = Call::new("PUT", &path_of("hello")).body("forged");
+    let put = Request::new("PUT", &path_of("hello")).body("forged");
     let signed = put.clone().hash(&hash("hello")).send(&server).await;
     signed.expect(400, "XAmzContentSHA256Mismatch");
     let declared = put.header(
@@ -106,7 +106,7 @@ async fn impossible_key_is_rejected_before_the_body_is_requested() {
         hash("hello").to_uppercase(),
         hash("hello") + ".txt",
     ] {
-        let put = Call::new("PUT", &format!("/bucket/{key}")).hash("UNSIGNED-PAYLOAD");
+        let put = Request::new("PUT", &format!("/bucket/{key}")).hash("UNSIGNED-PAYLOAD");
         let waiting = put.unsigned("content-length", "5").unsigned("expect", "100-continue");
         waiting.send(&server).await.expect(400, "InvalidArgument");
     }
@@ -126,7 +126,7 @@ async fn creation_is_reported_and_cannot_be_changed_by_repeating_it() {
 
     create(&server, "/new", "yes").await.expect(400, "InvalidArgument");
     let locked = [(HEADER, "true"), ("x-amz-bucket-object-lock-enabled", "true")];
-    with(&server, "PUT", "/new", &locked)
+    send(&server, "PUT", "/new", &locked)
         .await
         .expect(409, "InvalidBucketState");
     assert_eq!(server.head("/new").await.status, 404);
@@ -150,7 +150,7 @@ async fn copy_needs_a_verified_source_with_the_same_hash() {
         ("bucket", "/plain/name".to_owned(), 200, ""),
     ] {
         let source = format!("{from}/{hello}");
-        let copied = with(&server, "PUT", &to, &[("x-amz-copy-source", &source)]).await;
+        let copied = send(&server, "PUT", &to, &[("x-amz-copy-source", &source)]).await;
         copied.expect(status, code);
         assert_eq!(server.get(&to).await.text() == "hello", status == 200, "{to}");
     }
@@ -161,16 +161,16 @@ async fn customer_key_cannot_lock_out_other_readers() {
     let server = start("true").await;
     let path = path_of("hello");
     server.put(&path, "hello").await.expect(200, "");
-    let put = Call::new("PUT", &path).body("hello");
-    let copy = Call::new("PUT", &path).header("x-amz-copy-source", &path);
-    for call in [put, copy] {
+    let put = Request::new("PUT", &path).body("hello");
+    let copy = Request::new("PUT", &path).header("x-amz-copy-source", &path);
+    for request in [put, copy] {
         let prefix = "x-amz-server-side-encryption-customer";
         let md5 = Checksum::of(Algorithm::Md5, &[7; 32]).to_base64();
-        let call = call
+        let request = request
             .header(&format!("{prefix}-algorithm"), "AES256")
             .header(&format!("{prefix}-key"), STANDARD.encode_to_string([7; 32]))
             .header(&format!("{prefix}-key-md5"), md5);
-        let rejected = call.send(&server).await;
+        let rejected = request.send(&server).await;
         rejected.expect(400, "InvalidRequest");
         assert!(rejected.text().contains("SSE-C"));
     }
@@ -219,8 +219,8 @@ async fn deletion_and_expiration_need_allow_delete() {
         denied.expect(403, "AccessDenied");
         assert!(denied.text().contains("does not allow deletion"));
     }
-    let stranger = Call::new("DELETE", &path).with(|call| call.key = GUEST.to_owned());
-    assert!(!stranger.send(&server).await.text().contains("content-addressed"));
+    let by_guest = Request::new("DELETE", &path).with(|request| request.key = GUEST.to_owned());
+    assert!(!by_guest.send(&server).await.text().contains("content-addressed"));
     let denied = server.post("/bucket?delete", batch.clone()).await;
     assert_eq!(denied.elements("Code"), ["AccessDenied"]);
     let expiring = server.put("/bucket?lifecycle", expire.clone()).await;
@@ -240,14 +240,17 @@ async fn deletion_and_expiration_need_allow_delete() {
 async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
     let (server, path) = (start("true").await, path_of("hello"));
     server.put(&path, "hello").await.expect(200, "");
-    let caching = async |call: Call| {
-        let answer = call.send(&server).await;
-        answer.expect(200, "");
-        answer.header("cache-control").unwrap().to_owned()
+    let caching = async |request: Request| {
+        let response = request.send(&server).await;
+        response.expect(200, "");
+        response.header("cache-control").unwrap().to_owned()
     };
     for method in ["GET", "HEAD"] {
-        assert_eq!(caching(Call::new(method, &path)).await, PRIVATE);
-        assert_eq!(caching(Call::new(method, &path).presigned(&server, 60)).await, PRIVATE);
+        assert_eq!(caching(Request::new(method, &path)).await, PRIVATE);
+        assert_eq!(
+            caching(Request::new(method, &path).presigned(&server, 60)).await,
+            PRIVATE
+        );
     }
     for (condition, expected) in [
         (json!({}), SHARED),
@@ -259,7 +262,7 @@ async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
             "Resource": "arn:aws:s3:::bucket/*", "Condition": condition});
         set_policy(&server, statement).await;
         assert_eq!(
-            caching(Call::new("GET", &path).anonymous()).await,
+            caching(Request::new("GET", &path).anonymous()).await,
             expected,
             "{condition}"
         );
@@ -278,11 +281,11 @@ async fn a_website_marks_a_page_as_immutable_only_under_its_hash() {
         ("/".to_owned(), 200, "no-cache"),
         (format!("/{}", hash("not uploaded yet")), 404, "no-cache"),
     ] {
-        let answer = site.ask("GET", "bucket.localhost", &path, &[]).await;
+        let response = site.send("GET", "bucket.localhost", &path, &[]).await;
         assert_eq!(
-            (answer.status, answer.header("cache-control")),
+            (response.status, response.header("cache-control")),
             (status, Some(expected))
         );
-        assert_eq!(answer.text(), "page");
+        assert_eq!(response.text(), "page");
     }
 }

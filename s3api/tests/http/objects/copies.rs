@@ -1,22 +1,22 @@
-//! Copies: what names their source, what may be copied onto itself, and how long work is answered.
+//! Copies: the syntax of the source, copies onto the same key, and early responses to slow operations.
 
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 
-use crate::common::{Answer, Call, Server};
+use crate::common::{Request, Response, Server};
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
-fn copy(source: &str, target: &str) -> Call {
-    Call::new("PUT", target).header("x-amz-copy-source", source)
+fn copy(source: &str, target: &str) -> Request {
+    Request::new("PUT", target).header("x-amz-copy-source", source)
 }
 
 #[tokio::test]
-async fn a_plus_in_a_source_is_a_space_unless_it_is_a_plus() {
+async fn plus_in_a_copy_source_is_a_space_unless_the_literal_key_exists() {
     let server = Server::start().await;
     server.put("/bucket/a%20b", "space").await.expect(200, "");
     copy("bucket/a+b", "/bucket/copy").send(&server).await.expect(200, "");
@@ -35,7 +35,7 @@ async fn a_plus_in_a_source_is_a_space_unless_it_is_a_plus() {
 #[tokio::test]
 async fn a_copy_onto_itself_must_change_something() {
     let server = Server::start().await;
-    let first = Call::new("PUT", "/bucket/key")
+    let first = Request::new("PUT", "/bucket/key")
         .header("x-amz-meta-a", "1")
         .body("hello");
     first.send(&server).await.expect(200, "");
@@ -49,11 +49,11 @@ async fn a_copy_onto_itself_must_change_something() {
     assert_eq!(server.get("/bucket/key").await.header("x-amz-meta-a"), None);
 }
 
-/// A server that begins to answer long work soon, with an object to copy.
-async fn impatient() -> Server {
-    let config = FrontDoorConfig {
+/// A server that starts its response to a slow operation after 20 ms, and has an object to copy.
+async fn server_with_early_responses() -> Server {
+    let config = S3ServerConfig {
         early_answer_ms: 20,
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;
     server.put("/bucket", "").await.expect(200, "");
@@ -61,24 +61,24 @@ async fn impatient() -> Server {
     server
 }
 
-/// Sends a request whose work takes until the client has seen `sign`, and reads the rest.
-async fn send_slowly(server: &Server, request: &[u8], sign: &str) -> String {
-    let held = server.door.store().hold().await;
+/// Sends a request and blocks the store until the response contains `marker`. Returns the complete response.
+async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> String {
+    let held = server.api.store().hold().await;
     let mut stream = server.connect().await;
     stream.write_all(request).await.unwrap();
-    let mut answer = Vec::new();
-    while !String::from_utf8_lossy(&answer).contains(sign) {
-        let read = timeout(Duration::from_secs(20), stream.read_buf(&mut answer)).await;
-        assert_ne!(read.expect("the answer begins").unwrap(), 0, "{answer:?}");
+    let mut response = Vec::new();
+    while !String::from_utf8_lossy(&response).contains(marker) {
+        let read = timeout(Duration::from_secs(20), stream.read_buf(&mut response)).await;
+        assert_ne!(read.expect("the response starts").unwrap(), 0, "{response:?}");
     }
     drop(held);
-    stream.read_to_end(&mut answer).await.unwrap();
-    String::from_utf8(answer).unwrap()
+    stream.read_to_end(&mut response).await.unwrap();
+    String::from_utf8(response).unwrap()
 }
 
-/// What chunked transfer coding carries.
-fn unchunked(answer: &str) -> Answer {
-    let mut parsed = Answer::parse(answer.as_bytes());
+/// Parses a response and decodes its chunked body.
+fn parse_chunked(response: &str) -> Response {
+    let mut parsed = Response::parse(response.as_bytes());
     assert_eq!(parsed.header("transfer-encoding"), Some("chunked"));
     let (text, mut body) = (parsed.text(), String::new());
     let mut rest = text.as_str();
@@ -92,19 +92,24 @@ fn unchunked(answer: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn long_work_is_answered_early_and_ends_with_its_result() {
-    let server = impatient().await;
+async fn slow_operation_responds_early_and_sends_its_result_in_the_body() {
+    let server = server_with_early_responses().await;
     let host = server.address.to_string();
-    let slow = async |call: Call| {
-        let answer = send_slowly(&server, &call.unsigned("connection", "close").bytes(&host), DECLARATION).await;
-        let answer = unchunked(&answer);
+    let slow = async |request: Request| {
+        let response = send_while_blocked(
+            &server,
+            &request.unsigned("connection", "close").bytes(&host),
+            DECLARATION,
+        )
+        .await;
+        let response = parse_chunked(&response);
         assert_eq!(
-            (answer.status, answer.header("content-type")),
+            (response.status, response.header("content-type")),
             (200, Some("application/xml"))
         );
-        assert!(answer.text().starts_with(DECLARATION), "{}", answer.text());
-        assert_eq!(answer.text().matches("<?xml").count(), 1);
-        answer
+        assert!(response.text().starts_with(DECLARATION), "{}", response.text());
+        assert_eq!(response.text().matches("<?xml").count(), 1);
+        response
     };
     let copied = slow(copy("bucket/source", "/bucket/copy")).await;
     assert!(
@@ -128,37 +133,37 @@ async fn long_work_is_answered_early_and_ends_with_its_result() {
     let list = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{tag}</ETag></Part></CompleteMultipartUpload>"
     );
-    let complete = Call::new("POST", &format!("/bucket/parts?uploadId={upload}"));
+    let complete = Request::new("POST", &format!("/bucket/parts?uploadId={upload}"));
     let completed = slow(complete.clone().body(list.clone())).await;
     assert_eq!(completed.element("Key").as_deref(), Some("parts"));
     assert_eq!(server.get("/bucket/parts").await.text(), "hello");
 
-    // What goes wrong late is an error in an answer that began well; what goes wrong soon has a status.
-    let unwanted = || copy("bucket/source", "/bucket/copy").header("if-none-match", "*");
-    let refused = slow(unwanted()).await;
-    assert_eq!(refused.error(), (200, "PreconditionFailed".to_owned()));
+    // An error after the early `200 OK` is reported in the body. An earlier error has its usual status.
+    let conditional = || copy("bucket/source", "/bucket/copy").header("if-none-match", "*");
+    let rejected = slow(conditional()).await;
+    assert_eq!(rejected.error(), (200, "PreconditionFailed".to_owned()));
     assert_eq!(
-        refused.element("RequestId").as_deref(),
-        refused.header("x-amz-request-id")
+        rejected.element("RequestId").as_deref(),
+        rejected.header("x-amz-request-id")
     );
-    unwanted().send(&server).await.expect(412, "PreconditionFailed");
+    conditional().send(&server).await.expect(412, "PreconditionFailed");
 }
 
 #[tokio::test]
-async fn an_early_answer_waits_for_the_request_and_suits_http_1_0() {
-    let server = impatient().await;
+async fn early_response_waits_for_the_request_body_and_supports_http_1_0() {
+    let server = server_with_early_responses().await;
     let host = server.address.to_string();
     let upload = server
         .post("/bucket/key?uploads", "")
         .await
         .element("UploadId")
         .unwrap();
-    let complete = Call::new("POST", &format!("/bucket/key?uploadId={upload}")).body("<CompleteMultipartUpload/>");
+    let complete = Request::new("POST", &format!("/bucket/key?uploadId={upload}")).body("<CompleteMultipartUpload/>");
     let bytes = complete.bytes(&host);
     let mut slow: TcpStream = server.connect().await;
     slow.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
     let waiting = timeout(Duration::from_millis(100), slow.readable()).await;
-    assert!(waiting.is_err(), "an answer before the request was sent");
+    assert!(waiting.is_err(), "the server responded to an incomplete request");
     slow.write_all(b">").await.unwrap();
     let mut status = [0; 12];
     slow.read_exact(&mut status).await.unwrap();
@@ -167,8 +172,8 @@ async fn an_early_answer_waits_for_the_request_and_suits_http_1_0() {
     let request = copy("bucket/source", "/bucket/copy").bytes(&host);
     let request = String::from_utf8(request).unwrap().replace("HTTP/1.1", "HTTP/1.0");
     let space = format!("{DECLARATION} ");
-    let answer = Answer::parse(send_slowly(&server, request.as_bytes(), &space).await.as_bytes());
-    assert_eq!((answer.status, answer.header("transfer-encoding")), (200, None));
-    assert!(answer.text().starts_with(&space), "{}", answer.text());
-    assert!(answer.text().ends_with("</CopyObjectResult>"), "{}", answer.text());
+    let response = Response::parse(send_while_blocked(&server, request.as_bytes(), &space).await.as_bytes());
+    assert_eq!((response.status, response.header("transfer-encoding")), (200, None));
+    assert!(response.text().starts_with(&space), "{}", response.text());
+    assert!(response.text().ends_with("</CopyObjectResult>"), "{}", response.text());
 }

@@ -1,17 +1,18 @@
-//! Objects over the wire: conditions, ranges, listings, copies, and everything that is refused.
+//! Object operations over HTTP: conditions, ranges, metadata, listings and unsupported features.
 
 mod annotations;
 mod attributes;
 mod content_addressed;
 mod copies;
+mod deletes;
 
-use crate::common::{Call, Server};
+use crate::common::{Request, Server};
 
-async fn with(server: &Server, method: &str, path: &str, headers: &[(&str, &str)]) -> crate::common::Answer {
-    let call = Call::new(method, path);
+async fn send(server: &Server, method: &str, path: &str, headers: &[(&str, &str)]) -> crate::common::Response {
+    let request = Request::new(method, path);
     headers
         .iter()
-        .fold(call, |call, (name, value)| call.header(name, *value))
+        .fold(request, |request, (name, value)| request.header(name, *value))
         .send(server)
         .await
 }
@@ -52,10 +53,10 @@ async fn reads_obey_their_conditions() {
     ];
     for (headers, status) in cases {
         for method in ["GET", "HEAD"] {
-            let answer = with(&server, method, "/bucket/key", headers).await;
-            assert_eq!(answer.status, *status, "{method} {headers:?}");
+            let response = send(&server, method, "/bucket/key", headers).await;
+            assert_eq!(response.status, *status, "{method} {headers:?}");
             if *status == 304 {
-                assert_eq!((answer.header("etag"), answer.body.len()), (Some(etag.as_str()), 0));
+                assert_eq!((response.header("etag"), response.body.len()), (Some(etag.as_str()), 0));
             }
         }
     }
@@ -64,7 +65,7 @@ async fn reads_obey_their_conditions() {
 #[tokio::test]
 async fn writes_obey_their_conditions() {
     let server = Server::start().await;
-    let put = |name: &'static str, value: String| Call::new("PUT", "/bucket/key").body("x").header(name, value);
+    let put = |name: &'static str, value: String| Request::new("PUT", "/bucket/key").body("x").header(name, value);
     put("if-match", "*".to_owned())
         .send(&server)
         .await
@@ -87,7 +88,7 @@ async fn writes_obey_their_conditions() {
     let source = ("x-amz-copy-source", "/bucket/key");
     let copy = async |headers: &[(&str, &str)]| {
         let headers: Vec<(&str, &str)> = [source].into_iter().chain(headers.iter().copied()).collect();
-        with(&server, "PUT", "/bucket/copy", &headers).await
+        send(&server, "PUT", "/bucket/copy", &headers).await
     };
     copy(&[("if-none-match", "*")]).await.expect(200, "");
     copy(&[("if-none-match", "*")]).await.expect(412, "PreconditionFailed");
@@ -104,18 +105,18 @@ async fn writes_obey_their_conditions() {
     copy(&[("x-amz-copy-source-if-unmodified-since", "Sun, 06 Nov 1994 08:49:37 GMT")])
         .await
         .expect(412, "PreconditionFailed");
-    with(&server, "DELETE", "/bucket/key", &[("if-match", "\"other\"")])
+    send(&server, "DELETE", "/bucket/key", &[("if-match", "\"other\"")])
         .await
         .expect(412, "PreconditionFailed");
-    with(&server, "DELETE", "/bucket/key", &[("if-match", &etag)])
+    send(&server, "DELETE", "/bucket/key", &[("if-match", &etag)])
         .await
         .expect(204, "");
     for gone in ["*", etag.as_str()] {
-        with(&server, "DELETE", "/bucket/key", &[("if-match", gone)])
+        send(&server, "DELETE", "/bucket/key", &[("if-match", gone)])
             .await
             .expect(404, "NoSuchKey");
     }
-    with(&server, "DELETE", "/bucket/key", &[]).await.expect(204, "");
+    send(&server, "DELETE", "/bucket/key", &[]).await.expect(204, "");
 }
 
 #[tokio::test]
@@ -134,7 +135,7 @@ async fn completions_obey_their_conditions() {
         "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Part><PartNumber>1</PartNumber>\
          <ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
     );
-    let complete = || Call::new("POST", &format!("/bucket/key?uploadId={upload}")).body(&*document);
+    let complete = || Request::new("POST", &format!("/bucket/key?uploadId={upload}")).body(&*document);
     server.put("/bucket/key", "old").await.expect(200, "");
     complete()
         .header("if-none-match", "*")
@@ -153,9 +154,13 @@ async fn completions_obey_their_conditions() {
         .await
         .expect(400, "BadDigest");
     server.delete("/bucket/key").await.expect(204, "");
-    let made = complete().header("if-none-match", "*").send(&server).await;
-    made.expect(200, "");
-    assert!(made.element("ETag").unwrap().ends_with("-1\""), "{}", made.text());
+    let completed = complete().header("if-none-match", "*").send(&server).await;
+    completed.expect(200, "");
+    assert!(
+        completed.element("ETag").unwrap().ends_with("-1\""),
+        "{}",
+        completed.text()
+    );
     complete().send(&server).await.expect(200, "");
     assert_eq!(server.get("/bucket/key").await.text(), "part");
     let wrong = |number: &str| server.put_owned(format!("/bucket/key?partNumber={number}&uploadId=x"));
@@ -163,18 +168,18 @@ async fn completions_obey_their_conditions() {
         wrong(number).await.expect(400, "InvalidArgument");
     }
     wrong("1").await.expect(404, "NoSuchUpload");
-    let empty = Call::new("POST", "/bucket/key?uploadId=x").body("<CompleteMultipartUpload/>");
+    let empty = Request::new("POST", "/bucket/key?uploadId=x").body("<CompleteMultipartUpload/>");
     empty.send(&server).await.expect(400, "MalformedXML");
 }
 
 impl Server {
-    async fn put_owned(&self, path: String) -> crate::common::Answer {
+    async fn put_owned(&self, path: String) -> crate::common::Response {
         self.put(&path, "x").await
     }
 }
 
 #[tokio::test]
-async fn ranges_are_sent_exactly() {
+async fn range_reads_return_exactly_the_requested_bytes() {
     let server = Server::start().await;
     let etag = server
         .put("/bucket/key", "0123456789")
@@ -182,17 +187,17 @@ async fn ranges_are_sent_exactly() {
         .header("etag")
         .unwrap()
         .to_owned();
-    let get = async |range: &str| with(&server, "GET", "/bucket/key", &[("range", range)]).await;
+    let get = async |range: &str| send(&server, "GET", "/bucket/key", &[("range", range)]).await;
     for (range, body, content_range) in [
         ("bytes=0-3", "0123", "bytes 0-3/10"),
         ("bytes=7-", "789", "bytes 7-9/10"),
         ("bytes=-2", "89", "bytes 8-9/10"),
         ("bytes=5-100", "56789", "bytes 5-9/10"),
     ] {
-        let answer = get(range).await;
-        assert_eq!((answer.status, answer.text().as_str()), (206, body), "{range}");
-        assert_eq!(answer.header("content-range"), Some(content_range));
-        let head = with(&server, "HEAD", "/bucket/key", &[("range", range)]).await;
+        let response = get(range).await;
+        assert_eq!((response.status, response.text().as_str()), (206, body), "{range}");
+        assert_eq!(response.header("content-range"), Some(content_range));
+        let head = send(&server, "HEAD", "/bucket/key", &[("range", range)]).await;
         assert_eq!(
             (head.status, head.header("content-length")),
             (206, Some(body.len().to_string().as_str()))
@@ -204,7 +209,7 @@ async fn ranges_are_sent_exactly() {
     let outside = get("bytes=10-").await;
     outside.expect(416, "InvalidRange");
     assert_eq!(outside.header("content-range"), Some("bytes */10"));
-    let still = with(
+    let still = send(
         &server,
         "GET",
         "/bucket/key",
@@ -212,7 +217,7 @@ async fn ranges_are_sent_exactly() {
     )
     .await;
     assert_eq!(still.text(), "0");
-    let changed = with(
+    let changed = send(
         &server,
         "GET",
         "/bucket/key",
@@ -226,18 +231,18 @@ async fn ranges_are_sent_exactly() {
         .get("/bucket/key?partNumber=2")
         .await
         .expect(416, "InvalidPartNumber");
-    with(&server, "GET", "/bucket/key?partNumber=1", &[("range", "bytes=0-0")])
+    send(&server, "GET", "/bucket/key?partNumber=1", &[("range", "bytes=0-0")])
         .await
         .expect(400, "InvalidRequest");
     server.put("/bucket/empty", "").await.expect(200, "");
     assert_eq!(server.get("/bucket/empty?partNumber=1").await.status, 200);
-    with(&server, "GET", "/bucket/empty", &[("range", "bytes=0-0")])
+    send(&server, "GET", "/bucket/empty", &[("range", "bytes=0-0")])
         .await
         .expect(416, "InvalidRange");
 }
 
 #[tokio::test]
-async fn what_is_not_there_yet_is_refused() {
+async fn unsupported_features_are_rejected() {
     let server = Server::start().await;
     server.put("/bucket/key", "old").await.expect(200, "");
     for header in [
@@ -245,7 +250,7 @@ async fn what_is_not_there_yet_is_refused() {
         ("x-amz-object-lock-event-hold", "ON"),
         ("x-amz-write-offset-bytes", "3"),
     ] {
-        with(&server, "PUT", "/bucket/key", &[header])
+        send(&server, "PUT", "/bucket/key", &[header])
             .await
             .expect(501, "NotImplemented");
     }
@@ -256,23 +261,23 @@ async fn what_is_not_there_yet_is_refused() {
         ("PUT", "/bucket/key?something-new"),
         ("POST", "/bucket/key?restore"),
     ] {
-        with(&server, method, path, &[]).await.expect(501, "NotImplemented");
+        send(&server, method, path, &[]).await.expect(501, "NotImplemented");
     }
     assert_eq!(server.get("/bucket/key").await.text(), "old");
-    with(&server, "GET", "/bucket/key?versionId=1", &[])
+    send(&server, "GET", "/bucket/key?versionId=1", &[])
         .await
         .expect(400, "InvalidArgument");
-    with(&server, "GET", "/bucket/key?versionId=null", &[])
+    send(&server, "GET", "/bucket/key?versionId=null", &[])
         .await
         .expect(200, "");
-    with(&server, "PATCH", "/bucket/key", &[])
+    send(&server, "PATCH", "/bucket/key", &[])
         .await
         .expect(405, "MethodNotAllowed");
-    with(&server, "POST", "/", &[]).await.expect(405, "MethodNotAllowed");
+    send(&server, "POST", "/", &[]).await.expect(405, "MethodNotAllowed");
 }
 
 #[tokio::test]
-async fn heads_have_no_bodies() {
+async fn head_responses_have_no_body() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     let found = server.head("/bucket/key").await;
@@ -288,7 +293,7 @@ async fn heads_have_no_bodies() {
 }
 
 #[tokio::test]
-async fn metadata_comes_back() {
+async fn metadata_is_stored_and_copied() {
     let server = Server::start().await;
     let headers = [
         ("content-type", "text/x"),
@@ -300,9 +305,9 @@ async fn metadata_comes_back() {
         ("x-amz-website-redirect-location", "/other"),
         ("x-amz-meta-colour", "gr\u{fc}n"),
     ];
-    with(&server, "PUT", "/bucket/key", &headers).await.expect(200, "");
+    send(&server, "PUT", "/bucket/key", &headers).await.expect(200, "");
     let copied = [("x-amz-copy-source", "bucket/key")];
-    with(&server, "PUT", "/bucket/copy", &copied).await.expect(200, "");
+    send(&server, "PUT", "/bucket/copy", &copied).await.expect(200, "");
     for path in ["/bucket/key", "/bucket/copy"] {
         let head = server.head(path).await;
         for (name, value) in headers
@@ -322,23 +327,23 @@ async fn metadata_comes_back() {
         ("x-amz-metadata-directive", "REPLACE"),
         ("x-amz-meta-size", "L"),
     ];
-    with(&server, "PUT", "/bucket/key", &replaced).await.expect(200, "");
+    send(&server, "PUT", "/bucket/key", &replaced).await.expect(200, "");
     let head = server.head("/bucket/key").await;
     assert_eq!(
         (head.header("x-amz-meta-size"), head.header("x-amz-meta-colour")),
         (Some("L"), None)
     );
-    with(&server, "PUT", "/bucket/key", &[("x-amz-copy-source", "/bucket/key")])
+    send(&server, "PUT", "/bucket/key", &[("x-amz-copy-source", "/bucket/key")])
         .await
         .expect(400, "InvalidRequest");
     let large = "x".repeat(2049);
-    with(&server, "PUT", "/bucket/key", &[("x-amz-meta-a", &large)])
+    send(&server, "PUT", "/bucket/key", &[("x-amz-meta-a", &large)])
         .await
         .expect(400, "MetadataTooLarge");
 }
 
 #[tokio::test]
-async fn checksums_come_back_when_asked_for() {
+async fn reads_return_checksums_only_in_checksum_mode() {
     let server = Server::start().await;
     let put = server.put("/bucket/key", "123456789").await;
     assert_eq!(put.header("x-amz-checksum-crc64nvme"), Some("rosUhgp5mIg="));
@@ -347,11 +352,11 @@ async fn checksums_come_back_when_asked_for() {
         server.head("/bucket/key").await.header("x-amz-checksum-crc64nvme"),
         None
     );
-    let head = with(&server, "HEAD", "/bucket/key", &[("x-amz-checksum-mode", "ENABLED")]).await;
+    let head = send(&server, "HEAD", "/bucket/key", &[("x-amz-checksum-mode", "ENABLED")]).await;
     assert_eq!(head.header("x-amz-checksum-crc64nvme"), Some("rosUhgp5mIg="));
     let part = [("x-amz-checksum-mode", "ENABLED"), ("range", "bytes=0-1")];
     assert_eq!(
-        with(&server, "GET", "/bucket/key", &part)
+        send(&server, "GET", "/bucket/key", &part)
             .await
             .header("x-amz-checksum-crc64nvme"),
         None
@@ -359,75 +364,7 @@ async fn checksums_come_back_when_asked_for() {
 }
 
 #[tokio::test]
-async fn many_are_deleted_at_once() {
-    let server = Server::start().await;
-    for key in ["a", "b", "c%01d"] {
-        server.put(&format!("/bucket/{key}"), key).await.expect(200, "");
-    }
-    let long = "x".repeat(1025);
-    let document = format!(
-        "<Delete><Object><Key>a</Key></Object><Object><Key>none</Key></Object><Object><Key>c&#x1;d</Key></Object>\
-         <Object><Key>b</Key><ETag>\"other\"</ETag></Object><Object><Key>{long}</Key></Object>\
-         <Object><Key>b</Key><VersionId>7</VersionId></Object></Delete>"
-    );
-    let answer = server.post("/bucket?delete", document).await;
-    assert_eq!(answer.status, 200);
-    assert_eq!(
-        answer.elements("Code"),
-        ["PreconditionFailed", "KeyTooLongError", "InvalidArgument"]
-    );
-    assert_eq!(answer.text().matches("<Deleted>").count(), 3);
-    assert_eq!(server.get("/bucket?list-type=2").await.elements("Key"), ["b"]);
-    let quiet = "<Delete><Quiet>true</Quiet><Object><Key>b</Key></Object></Delete>";
-    let answer = server.post("/bucket?delete", quiet).await;
-    assert_eq!((answer.status, answer.text().contains("Deleted>")), (200, false));
-    let too_many = format!("<Delete>{}</Delete>", "<Object><Key>a</Key></Object>".repeat(1001));
-    server
-        .post("/bucket?delete", too_many)
-        .await
-        .expect(400, "MalformedXML");
-}
-
-#[tokio::test]
-async fn what_is_deleted_can_be_asked_to_have_a_size_and_a_time() {
-    let server = Server::start().await;
-    const SIZE: &str = "x-amz-if-match-size";
-    const TIME: &str = "x-amz-if-match-last-modified-time";
-    let delete = async |headers: &[(&str, &str)]| with(&server, "DELETE", "/bucket/a", headers).await;
-    server.put("/bucket/a", "hello").await.expect(200, "");
-    let head = server.head("/bucket/a").await;
-    let modified = head.header("last-modified").unwrap();
-    let other = "Fri, 24 May 2013 00:00:00 GMT";
-    delete(&[(SIZE, "4")]).await.expect(412, "PreconditionFailed");
-    delete(&[(TIME, other)]).await.expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "5"), (TIME, other)])
-        .await
-        .expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "5"), ("if-match", "\"b\"")])
-        .await
-        .expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "five")]).await.expect(400, "InvalidArgument");
-    delete(&[(TIME, "now")]).await.expect(400, "InvalidArgument");
-    assert_eq!(server.head("/bucket/a").await.status, 200);
-    delete(&[(SIZE, "5"), (TIME, modified)]).await.expect(204, "");
-    assert_eq!(server.head("/bucket/a").await.status, 404);
-    delete(&[(SIZE, "5")]).await.expect(204, "");
-    delete(&[(SIZE, "5"), ("if-match", "*")]).await.expect(404, "NoSuchKey");
-
-    server.put("/bucket/a", "hello").await.expect(200, "");
-    let many = async |fields: &str| {
-        let document = format!("<Delete><Object><Key>a</Key>{fields}</Object></Delete>");
-        server.post("/bucket?delete", document).await.elements("Code")
-    };
-    assert_eq!(many("<Size>4</Size>").await, ["PreconditionFailed"]);
-    let time = format!("<LastModifiedTime>{other}</LastModifiedTime>");
-    assert_eq!(many(&time).await, ["PreconditionFailed"]);
-    assert!(many("<Size>5</Size>").await.is_empty());
-    assert_eq!(server.head("/bucket/a").await.status, 404);
-}
-
-#[tokio::test]
-async fn listings_are_paged_and_folded() {
+async fn listings_apply_page_limits_and_delimiters() {
     let server = Server::start().await;
     for key in ["a", "b/1", "b/2", "c%20d", "e"] {
         server.put(&format!("/bucket/{key}"), "").await.expect(200, "");

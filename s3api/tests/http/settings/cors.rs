@@ -1,9 +1,9 @@
-//! Pages of other sites: rules, the questions of browsers, and the headers of answers.
+//! CORS: the configuration, preflight requests and response headers.
 
 use trellis_s3api::bucket::{Access, AccessKey, BucketName, EVERYONE};
 
-use crate::common::{Answer, Call, GUEST, Server};
-use crate::connections::addresses::to;
+use crate::common::{GUEST, Request, Response, Server};
+use crate::connections::addresses::send_to;
 
 const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
@@ -20,20 +20,20 @@ async fn set(server: &Server, rules: &[String]) {
     server.put("/bucket?cors", document).await.expect(200, "");
 }
 
-async fn ask(server: &Server, path: &str, headers: &[(&str, &str)]) -> Answer {
-    let call = Call::new("OPTIONS", path).anonymous();
-    let ask = headers
+async fn preflight(server: &Server, path: &str, headers: &[(&str, &str)]) -> Response {
+    let request = Request::new("OPTIONS", path).anonymous();
+    let request = headers
         .iter()
-        .fold(call, |call, (name, value)| call.unsigned(name, *value));
-    ask.send(server).await
+        .fold(request, |request, (name, value)| request.unsigned(name, *value));
+    request.send(server).await
 }
 
-fn origin(method: &str, path: &str, origin: &str) -> Call {
-    Call::new(method, path).unsigned("origin", origin)
+fn origin(method: &str, path: &str, origin: &str) -> Request {
+    Request::new(method, path).unsigned("origin", origin)
 }
 
 #[tokio::test]
-async fn rules_come_back_as_they_were_meant() {
+async fn cors_rules_are_stored_validated_and_deleted() {
     let server = Server::start().await;
     server.get("/bucket?cors").await.expect(404, "NoSuchCORSConfiguration");
     server.delete("/bucket?cors").await.expect(204, "");
@@ -54,19 +54,23 @@ async fn rules_come_back_as_they_were_meant() {
     let wrong = format!("<CORSConfiguration>{}</CORSConfiguration>", rule("*", &["PATCH"], ""));
     server.put("/bucket?cors", wrong).await.expect(400, "InvalidRequest");
     assert_eq!(server.get("/bucket?cors").await.text(), shown.text());
-    let guest = Call::new("DELETE", "/bucket?cors").with(|call| call.key = GUEST.to_owned());
+    let guest = Request::new("DELETE", "/bucket?cors").with(|request| request.key = GUEST.to_owned());
     guest.send(&server).await.expect(403, "AccessDenied");
     server.delete("/bucket?cors").await.expect(204, "");
     server.get("/bucket?cors").await.expect(404, "NoSuchCORSConfiguration");
 }
 
 #[tokio::test]
-async fn browsers_may_ask_without_a_signature() {
+async fn preflight_needs_no_signature() {
     let server = Server::start().await;
     let put = [("origin", "https://a"), ("access-control-request-method", "PUT")];
-    ask(&server, "/bucket/key", &[]).await.expect(400, "BadRequest");
-    ask(&server, "/bucket/key", &put).await.expect(403, "AccessForbidden");
-    ask(&server, "/none/key", &put).await.expect(403, "AccessForbidden");
+    preflight(&server, "/bucket/key", &[]).await.expect(400, "BadRequest");
+    preflight(&server, "/bucket/key", &put)
+        .await
+        .expect(403, "AccessForbidden");
+    preflight(&server, "/none/key", &put)
+        .await
+        .expect(403, "AccessForbidden");
 
     set(
         &server,
@@ -74,13 +78,13 @@ async fn browsers_may_ask_without_a_signature() {
     )
     .await;
     let headers = [("access-control-request-headers", "Content-Type,x-amz-date")];
-    let answer = ask(
+    let response = preflight(
         &server,
         "/bucket/key?X-Amz-Signature=00",
         &[&put[..], &headers[..]].concat(),
     )
     .await;
-    answer.expect(200, "");
+    response.expect(200, "");
     for (name, value) in [
         ("access-control-allow-origin", "https://a"),
         ("access-control-allow-methods", "PUT"),
@@ -89,21 +93,23 @@ async fn browsers_may_ask_without_a_signature() {
         ("vary", VARY),
         ("content-length", "0"),
     ] {
-        assert_eq!(answer.header(name), Some(value), "{name}");
+        assert_eq!(response.header(name), Some(value), "{name}");
     }
-    ask(&server, "/bucket/key", &put[..1]).await.expect(400, "BadRequest");
+    preflight(&server, "/bucket/key", &put[..1])
+        .await
+        .expect(400, "BadRequest");
     let other = [("origin", "https://b"), put[1]];
-    let refused = ask(&server, "/bucket/key", &other).await;
-    refused.expect(403, "AccessForbidden");
-    assert_eq!(refused.element("Method").as_deref(), Some("PUT"));
-    assert_eq!(refused.header("access-control-allow-origin"), None);
+    let rejected = preflight(&server, "/bucket/key", &other).await;
+    rejected.expect(403, "AccessForbidden");
+    assert_eq!(rejected.element("Method").as_deref(), Some("PUT"));
+    assert_eq!(rejected.header("access-control-allow-origin"), None);
 }
 
 #[tokio::test]
-async fn answers_tell_which_page_may_have_them() {
+async fn responses_have_the_cors_headers_of_the_matching_rule() {
     let server = Server::start().await;
-    let (bucket, everybody) = (BucketName::parse("bucket").unwrap(), AccessKey(EVERYONE.to_owned()));
-    server.door.store().grant(&bucket, &everybody, Access::Read).unwrap();
+    let (bucket, everyone) = (BucketName::parse("bucket").unwrap(), AccessKey(EVERYONE.to_owned()));
+    server.api.store().grant(&bucket, &everyone, Access::Read).unwrap();
     server.put("/bucket/key", "hello").await.expect(200, "");
     set(
         &server,
@@ -119,57 +125,60 @@ async fn answers_tell_which_page_may_have_them() {
     assert_eq!(read.header("access-control-allow-origin"), Some("https://a"));
     let read = origin("GET", "/bucket/key", "https://b").send(&server).await;
     assert_eq!(read.header("access-control-allow-origin"), Some("*"));
-    // A page is also to learn why it got nothing.
-    for (call, code) in [
+    // Errors also have CORS headers, so that a page can read them.
+    for (request, code) in [
         (origin("PUT", "/bucket/key", "https://a").anonymous(), "AccessDenied"),
         (
-            origin("PUT", "/bucket/key", "https://a").with(|call| call.secret.clear()),
+            origin("PUT", "/bucket/key", "https://a").with(|request| request.secret.clear()),
             "SignatureDoesNotMatch",
         ),
     ] {
-        let refused = call.send(&server).await;
-        refused.expect(403, code);
-        assert_eq!(refused.header("access-control-allow-origin"), Some("https://a"));
+        let rejected = request.send(&server).await;
+        rejected.expect(403, code);
+        assert_eq!(rejected.header("access-control-allow-origin"), Some("https://a"));
     }
-    for call in [
+    for request in [
         origin("PUT", "/bucket/key", "https://b"),
         origin("HEAD", "/bucket/key", "https://a"),
-        Call::new("GET", "/bucket/key"),
+        Request::new("GET", "/bucket/key"),
     ] {
-        let answer = call.send(&server).await;
-        assert_eq!(answer.status, 200);
+        let response = request.send(&server).await;
+        assert_eq!(response.status, 200);
         assert_eq!(
-            (answer.header("access-control-allow-origin"), answer.header("vary")),
+            (response.header("access-control-allow-origin"), response.header("vary")),
             (None, Some("Origin"))
         );
     }
-    for (call, status) in [
-        (Call::new("GET", "/bucket/key").header("if-none-match", "*"), 304),
-        (Call::new("GET", "/bucket/none"), 404),
-        (Call::new("GET", "/bucket/key").with(|call| call.secret.clear()), 403),
-        (Call::new("OPTIONS", "/bucket/key").anonymous(), 400),
+    for (request, status) in [
+        (Request::new("GET", "/bucket/key").header("if-none-match", "*"), 304),
+        (Request::new("GET", "/bucket/none"), 404),
+        (
+            Request::new("GET", "/bucket/key").with(|request| request.secret.clear()),
+            403,
+        ),
+        (Request::new("OPTIONS", "/bucket/key").anonymous(), 400),
     ] {
-        let answer = call.send(&server).await;
-        assert_eq!((answer.status, answer.header("vary")), (status, Some("Origin")));
+        let response = request.send(&server).await;
+        assert_eq!((response.status, response.header("vary")), (status, Some("Origin")));
     }
     server.put("/plain", "").await.expect(200, "");
     assert_eq!(server.get("/plain").await.header("vary"), None);
-    // Rules count as soon as they are changed.
+    // A change of the rules applies immediately.
     set(&server, &[rule("https://b", &["PUT"], "")]).await;
     let written = origin("PUT", "/bucket/key", "https://b").send(&server).await;
     assert_eq!(written.header("access-control-allow-origin"), Some("https://b"));
 }
 
 #[tokio::test]
-async fn a_bucket_in_the_host_has_its_rules_too() {
+async fn cors_rules_apply_to_virtual_hosted_requests() {
     let server = Server::start().await;
     set(&server, &[rule("https://a", &["GET"], "")]).await;
     for method in ["OPTIONS", "GET"] {
-        let call = origin(method, "/key", "https://a").anonymous();
-        let call = call.unsigned("access-control-request-method", "GET");
-        let answer = to("bucket.localhost", call, &server).await;
+        let request = origin(method, "/key", "https://a").anonymous();
+        let request = request.unsigned("access-control-request-method", "GET");
+        let response = send_to("bucket.localhost", request, &server).await;
         assert_eq!(
-            answer.header("access-control-allow-origin"),
+            response.header("access-control-allow-origin"),
             Some("https://a"),
             "{method}"
         );

@@ -1,6 +1,6 @@
-//! The lifecycle configuration of a bucket, as its owner sets and reads it.
+//! Setting and reading the lifecycle configuration of a bucket.
 
-use crate::common::{Call, GUEST, Server};
+use crate::common::{GUEST, Request, Server};
 
 const SIZE: &str = "x-amz-transition-default-minimum-object-size";
 
@@ -11,16 +11,16 @@ fn configuration(rule: &str) -> String {
 }
 
 #[tokio::test]
-async fn rules_are_given_back_as_they_were_set() {
+async fn lifecycle_rules_are_returned_as_they_were_set() {
     let server = Server::start().await;
     let missing = (404, "NoSuchLifecycleConfiguration".to_owned());
     assert_eq!(server.get("/bucket?lifecycle").await.error(), missing);
     let rule = "<ID>old logs</ID><Status>Enabled</Status><Filter><And><Prefix>logs/</Prefix><Tag><Key>keep</Key><Value>no</Value></Tag>\
                 </And></Filter><Expiration><Days>30</Days></Expiration>";
-    let set = Call::new("PUT", "/bucket?lifecycle").header(SIZE, "all_storage_classes_128K");
+    let set = Request::new("PUT", "/bucket?lifecycle").header(SIZE, "all_storage_classes_128K");
     let set = set.body(configuration(rule)).send(&server).await;
     set.expect(200, "");
-    let told = server.get("/bucket?lifecycle").await;
+    let stored = server.get("/bucket?lifecycle").await;
     for (name, value) in [
         ("ID", "old logs"),
         ("Prefix", "logs/"),
@@ -28,18 +28,18 @@ async fn rules_are_given_back_as_they_were_set() {
         ("Days", "30"),
         ("Status", "Enabled"),
     ] {
-        assert_eq!(told.element(name).as_deref(), Some(value));
+        assert_eq!(stored.element(name).as_deref(), Some(value));
     }
     assert_eq!(
-        (set.header(SIZE), told.header(SIZE)),
+        (set.header(SIZE), stored.header(SIZE)),
         (Some("all_storage_classes_128K"), Some("all_storage_classes_128K"))
     );
 
-    let odd = server
+    let invalid = server
         .put("/bucket?lifecycle", configuration("<Status>Enabled</Status><Prefix/>"))
         .await;
-    odd.expect(400, "InvalidRequest");
-    assert_eq!(server.get("/bucket?lifecycle").await.text(), told.text());
+    invalid.expect(400, "InvalidRequest");
+    assert_eq!(server.get("/bucket?lifecycle").await.text(), stored.text());
     for _ in 0..2 {
         server.delete("/bucket?lifecycle").await.expect(204, "");
         assert_eq!(server.get("/bucket?lifecycle").await.error(), missing);
@@ -51,25 +51,25 @@ async fn only_the_owner_sets_rules() {
     let server = Server::start().await;
     let rule = configuration("<Status>Enabled</Status><Prefix/><Expiration><Days>1</Days></Expiration>");
     for method in ["GET", "PUT", "DELETE"] {
-        let guest = Call::new(method, "/bucket?lifecycle").with(|call| call.key = GUEST.to_owned());
+        let guest = Request::new(method, "/bucket?lifecycle").with(|request| request.key = GUEST.to_owned());
         guest.body(rule.clone()).send(&server).await.expect(403, "AccessDenied");
     }
 }
 
 #[tokio::test]
-async fn objects_tell_when_they_end() {
+async fn matching_objects_have_an_expiration_header() {
     let server = Server::start().await;
     let rule = "<ID>a b</ID><Status>Enabled</Status><Prefix>logs/</Prefix><Expiration><Date>2100-01-01T00:00:00Z</Date></Expiration>";
     server
         .put("/bucket?lifecycle", configuration(rule))
         .await
         .expect(200, "");
-    let end = "expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\", rule-id=\"a%20b\"";
-    for answer in [
+    let expiration = "expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\", rule-id=\"a%20b\"";
+    for response in [
         server.put("/bucket/logs/1", "x").await,
         server.head("/bucket/logs/1").await,
     ] {
-        assert_eq!(answer.header("x-amz-expiration"), Some(end));
+        assert_eq!(response.header("x-amz-expiration"), Some(expiration));
     }
     assert_eq!(server.put("/bucket/other", "x").await.header("x-amz-expiration"), None);
 }
@@ -79,7 +79,7 @@ async fn the_minimum_size_default_is_read_back_and_replaced_with_the_rules() {
     let server = Server::start().await;
     let rule = configuration("<ID>a</ID><Status>Enabled</Status><Filter/><Expiration><Days>3</Days></Expiration>");
     let put = |size| {
-        Call::new("PUT", "/bucket?lifecycle")
+        Request::new("PUT", "/bucket?lifecycle")
             .header(SIZE, size)
             .body(rule.clone())
     };

@@ -1,6 +1,6 @@
-//! Who is told of changes in a bucket, as its owner sets and reads it.
+//! Setting and reading the event notification configuration of a bucket.
 
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 
 use crate::common::Server;
 
@@ -13,10 +13,10 @@ fn configuration(webhook: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_bucket_tells_webhooks_that_the_operator_has_named() {
-    let config = FrontDoorConfig {
+async fn notification_configuration_accepts_only_configured_webhooks() {
+    let config = S3ServerConfig {
         webhooks: vec!["audit".to_owned()],
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let (server, path) = (Server::start_with(config).await, "/bucket?notification");
     server.put("/bucket", "").await.expect(200, "");
@@ -27,10 +27,10 @@ async fn a_bucket_tells_webhooks_that_the_operator_has_named() {
         .expect(400, "InvalidArgument");
     assert_eq!(server.get(path).await.text(), nothing);
     server.put(path, configuration("audit")).await.expect(200, "");
-    let told = server.get(path).await;
-    assert_eq!(told.element("Queue").as_deref(), Some("arn:minio:sqs::audit:webhook"));
-    assert_eq!(told.element("Event").as_deref(), Some("s3:ObjectCreated:*"));
-    assert!(told.element("Id").is_some_and(|id| !id.is_empty()));
+    let stored = server.get(path).await;
+    assert_eq!(stored.element("Queue").as_deref(), Some("arn:minio:sqs::audit:webhook"));
+    assert_eq!(stored.element("Event").as_deref(), Some("s3:ObjectCreated:*"));
+    assert!(stored.element("Id").is_some_and(|id| !id.is_empty()));
     server.put(path, "<NotificationConfiguration/>").await.expect(200, "");
     assert_eq!(server.get(path).await.text(), nothing);
 }

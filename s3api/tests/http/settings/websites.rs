@@ -1,4 +1,4 @@
-//! Buckets as websites, asked as browsers ask.
+//! Static website hosting, tested with the anonymous requests that browsers send.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -10,13 +10,13 @@ use trellis_s3api::port::Port;
 use trellis_s3api::settings::access::is_public;
 use trellis_s3api::store::ObjectStore as _;
 
-use crate::common::{Answer, Call, GUEST, KEY, Server};
-use crate::rights::condition_keys::set_policy;
+use crate::common::{GUEST, KEY, Request, Response, Server};
+use crate::permissions::condition_keys::set_policy;
 
 pub(crate) const INDEX: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>";
 const ERROR: &str = "<ErrorDocument><Key>oops.html</Key></ErrorDocument>";
 
-/// A store with websites.
+/// An S3 server, and the address of its website endpoint.
 pub(crate) struct Site {
     server: Server,
     address: SocketAddr,
@@ -41,7 +41,7 @@ impl Site {
     pub(crate) async fn without_pages(server: Server, content: &str) -> Site {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let websites = server.door.websites(Some("web.example".to_owned()));
+        let websites = server.api.websites(Some("web.example".to_owned()));
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
         tokio::spawn(async move { websites.serve(vec![Port::from(listener)], std::future::pending()).await });
         let site = Site { server, address };
@@ -55,45 +55,45 @@ impl Site {
     }
 
     async fn put(&self, key: &str, body: &str, headers: &[(&str, &str)]) {
-        let mut call = Call::new("PUT", &format!("/bucket/{key}")).body(body);
+        let mut request = Request::new("PUT", &format!("/bucket/{key}")).body(body);
         for (name, value) in headers {
-            call = call.header(name, *value);
+            request = request.header(name, *value);
         }
-        call.send(&self.server).await.expect(200, "");
+        request.send(&self.server).await.expect(200, "");
     }
 
-    pub(crate) async fn ask(&self, method: &str, host: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
-        let mut call = Call::new(method, path).anonymous().unsigned("connection", "close");
+    pub(crate) async fn send(&self, method: &str, host: &str, path: &str, headers: &[(&str, &str)]) -> Response {
+        let mut request = Request::new(method, path).anonymous().unsigned("connection", "close");
         for (name, value) in headers {
-            call = call.unsigned(name, *value);
+            request = request.unsigned(name, *value);
         }
         let mut stream = TcpStream::connect(self.address).await.unwrap();
-        stream.write_all(&call.bytes(host)).await.unwrap();
-        Answer::read(&mut stream).await
+        stream.write_all(&request.bytes(host)).await.unwrap();
+        Response::read(&mut stream).await
     }
 
-    async fn get(&self, path: &str) -> Answer {
-        self.ask("GET", "bucket.localhost:3902", path, &[]).await
+    async fn get(&self, path: &str) -> Response {
+        self.send("GET", "bucket.localhost:3902", path, &[]).await
     }
 
-    /// The status, and where the answer leads or what it says.
-    async fn told(&self, path: &str) -> (u16, String) {
-        let answer = self.get(path).await;
-        let location = answer.header("location").map(str::to_owned);
-        (answer.status, location.unwrap_or_else(|| answer.text()))
+    /// Gets `path`, and returns the status with the redirect target or else the body.
+    async fn visit(&self, path: &str) -> (u16, String) {
+        let response = self.get(path).await;
+        let location = response.header("location").map(str::to_owned);
+        (response.status, location.unwrap_or_else(|| response.text()))
     }
 }
 
-fn says(status: u16, text: &str) -> (u16, String) {
+fn outcome(status: u16, text: &str) -> (u16, String) {
     (status, text.to_owned())
 }
 
 #[tokio::test]
-async fn the_host_names_the_bucket() {
+async fn host_header_selects_the_bucket() {
     let site = Site::start(INDEX).await;
     site.server.put("/www.example.org", "").await.expect(200, "");
     for host in ["bucket.localhost", "Bucket.Localhost.:3902", "bucket.web.example:80"] {
-        assert_eq!(site.ask("GET", host, "/", &[]).await.text(), "home", "{host}");
+        assert_eq!(site.send("GET", host, "/", &[]).await.text(), "home", "{host}");
     }
     for (host, code) in [
         ("www.example.org", "NoSuchWebsiteConfiguration"),
@@ -101,19 +101,19 @@ async fn the_host_names_the_bucket() {
         ("127.0.0.1:3902", "NoSuchBucket"),
         ("<script>", "NoSuchBucket"),
     ] {
-        let answer = site.ask("GET", host, "/", &[]).await;
+        let response = site.send("GET", host, "/", &[]).await;
         assert_eq!(
-            (answer.status, answer.header("x-amz-error-code")),
+            (response.status, response.header("x-amz-error-code")),
             (404, Some(code)),
             "{host}"
         );
-        assert_eq!(answer.header("content-type"), Some("text/html; charset=utf-8"));
+        assert_eq!(response.header("content-type"), Some("text/html; charset=utf-8"));
         assert!(
-            answer.text().contains(&format!("<li>Code: {code}</li>")),
+            response.text().contains(&format!("<li>Code: {code}</li>")),
             "{}",
-            answer.text()
+            response.text()
         );
-        assert!(!answer.text().contains("<script>"));
+        assert!(!response.text().contains("<script>"));
     }
     site.server
         .put("/www.example.org?website", document(INDEX))
@@ -123,59 +123,59 @@ async fn the_host_names_the_bucket() {
         .put("/www.example.org/index.html", "whole name")
         .await
         .expect(200, "");
-    assert_eq!(site.ask("GET", "www.example.org", "/", &[]).await.text(), "whole name");
+    assert_eq!(site.send("GET", "www.example.org", "/", &[]).await.text(), "whole name");
 }
 
 #[tokio::test]
-async fn pages_are_served_as_browsers_want_them() {
+async fn website_serves_index_documents_redirects_and_ranges() {
     let site = Site::start(&format!("{INDEX}{ERROR}")).await;
     site.put("a%20b/index.html", "folder", &[]).await;
     site.put("oops.html", "oops", &[]).await;
     site.put("moved", "", &[("x-amz-website-redirect-location", "/a%20b/")])
         .await;
-    for (path, told) in [
-        ("/?x=1", says(200, "home")),
-        ("/index.html", says(200, "home")),
-        ("/a%20b/", says(200, "folder")),
-        ("/a%20b?x=1", says(302, "/a%20b/?x=1")),
-        ("/moved", says(301, "/a%20b/")),
-        ("/none", says(404, "oops")),
-        ("/none/", says(404, "oops")),
+    for (path, expected) in [
+        ("/?x=1", outcome(200, "home")),
+        ("/index.html", outcome(200, "home")),
+        ("/a%20b/", outcome(200, "folder")),
+        ("/a%20b?x=1", outcome(302, "/a%20b/?x=1")),
+        ("/moved", outcome(301, "/a%20b/")),
+        ("/none", outcome(404, "oops")),
+        ("/none/", outcome(404, "oops")),
     ] {
-        assert_eq!(site.told(path).await, told, "{path}");
+        assert_eq!(site.visit(path).await, expected, "{path}");
     }
     let page = site.get("/").await;
     assert_eq!(page.header("content-type"), Some("text/html"));
     let etag = page.header("etag").unwrap();
     let host = "bucket.localhost";
-    let same = site.ask("GET", host, "/", &[("if-none-match", etag)]).await;
+    let same = site.send("GET", host, "/", &[("if-none-match", etag)]).await;
     assert_eq!((same.status, same.body.len()), (304, 0));
-    let part = site.ask("GET", host, "/", &[("range", "bytes=1-2")]).await;
+    let part = site.send("GET", host, "/", &[("range", "bytes=1-2")]).await;
     assert_eq!((part.status, part.text().as_str()), (206, "om"));
-    let beyond = site.ask("GET", host, "/", &[("range", "bytes=9-")]).await;
+    let beyond = site.send("GET", host, "/", &[("range", "bytes=9-")]).await;
     assert_eq!(
         (beyond.status, beyond.header("content-range")),
         (416, Some("bytes */4"))
     );
-    // The client's range is not one of the page for errors.
-    let missing = site.ask("GET", host, "/none", &[("range", "bytes=1-2")]).await;
+    // The requested range does not apply to the error document.
+    let missing = site.send("GET", host, "/none", &[("range", "bytes=1-2")]).await;
     assert_eq!((missing.status, missing.text().as_str()), (404, "oops"));
-    let head = site.ask("HEAD", host, "/", &[]).await;
+    let head = site.send("HEAD", host, "/", &[]).await;
     assert_eq!(
         (head.status, head.header("content-length"), head.body.len()),
         (200, Some("4"), 0)
     );
-    let put = site.ask("PUT", host, "/index.html", &[]).await;
+    let put = site.send("PUT", host, "/index.html", &[]).await;
     assert_eq!((put.status, put.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
-    assert_eq!(site.told("/").await, says(200, "home"));
+    assert_eq!(site.visit("/").await, outcome(200, "home"));
 }
 
 #[tokio::test]
-async fn errors_have_pages_in_which_text_stays_text() {
+async fn error_pages_escape_html() {
     let site = Site::start(&format!("{INDEX}{ERROR}")).await;
-    let answer = site.get("/%3Cb%3E%22").await;
-    let text = answer.text();
-    assert_eq!(answer.status, 404);
+    let response = site.get("/%3Cb%3E%22").await;
+    let text = response.text();
+    assert_eq!(response.status, 404);
     assert!(
         text.contains("<h1>404 Not Found</h1>") && text.contains("Key: &lt;b&gt;&quot;"),
         "{text}"
@@ -184,41 +184,41 @@ async fn errors_have_pages_in_which_text_stays_text() {
         text.contains("Custom Error Document") && text.contains("Key: oops.html"),
         "{text}"
     );
-    let head = site.ask("HEAD", "bucket.localhost", "/none", &[]).await;
+    let head = site.send("HEAD", "bucket.localhost", "/none", &[]).await;
     assert_eq!((head.status, head.body.len()), (404, 0));
     assert_ne!(head.header("content-length"), Some("0"));
     for path in ["/%ff", "/a%0D%0Ab"] {
-        let answer = site.get(path).await;
-        assert!([400, 404].contains(&answer.status) && answer.header("b").is_none());
+        let response = site.get(path).await;
+        assert!([400, 404].contains(&response.status) && response.header("b").is_none());
     }
 }
 
 #[tokio::test]
-async fn an_application_of_one_page_gets_every_path() {
+async fn routing_rule_serves_a_single_page_application_on_every_path() {
     let rule = "<RoutingRules><RoutingRule><Condition><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition>\
                 <Redirect><ReplaceKeyWith>index.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode></Redirect>\
                 </RoutingRule></RoutingRules>";
     let site = Site::start(&format!("{INDEX}{rule}")).await;
     site.put("app.js", "code", &[]).await;
-    assert_eq!(site.told("/users/7?tab=1").await, says(200, "home"));
-    assert_eq!(site.told("/app.js").await, says(200, "code"));
+    assert_eq!(site.visit("/users/7?tab=1").await, outcome(200, "home"));
+    assert_eq!(site.visit("/app.js").await, outcome(200, "code"));
     site.set(
         "<RedirectAllRequestsTo><HostName>new.example</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>",
     )
     .await;
     assert_eq!(
-        site.told("/users/7?tab=1").await,
-        says(301, "https://new.example/users/7?tab=1")
+        site.visit("/users/7?tab=1").await,
+        outcome(301, "https://new.example/users/7?tab=1")
     );
 }
 
 #[tokio::test]
-async fn owners_set_websites_and_take_them_back() {
+async fn only_the_owner_manages_the_website_configuration() {
     let site = Site::start(INDEX).await;
     let server = &site.server;
     let kept = server.get("/bucket?website").await;
     assert_eq!(kept.element("Suffix").as_deref(), Some("index.html"));
-    let guest = |method: &str| Call::new(method, "/bucket?website").with(|call| call.key = GUEST.to_owned());
+    let guest = |method: &str| Request::new(method, "/bucket?website").with(|request| request.key = GUEST.to_owned());
     guest("GET").send(server).await.expect(403, "AccessDenied");
     let put = guest("PUT").body(document(INDEX)).send(server).await;
     put.expect(403, "AccessDenied");
@@ -229,9 +229,9 @@ async fn owners_set_websites_and_take_them_back() {
         .await
         .expect(400, "MalformedXML");
     assert_eq!(
-        site.told("/").await,
-        says(200, "home"),
-        "what was refused changes nothing"
+        site.visit("/").await,
+        outcome(200, "home"),
+        "a rejected configuration changes nothing"
     );
     server.delete("/bucket?website").await.expect(204, "");
     server
@@ -245,7 +245,7 @@ async fn owners_set_websites_and_take_them_back() {
 }
 
 #[tokio::test]
-async fn what_the_policy_denies_to_strangers_is_no_page() {
+async fn website_does_not_serve_objects_denied_to_anonymous_users() {
     let site = Site::start(INDEX).await;
     site.put("photo", "photo", &[]).await;
     site.put("staff/index.html", "staff", &[]).await;
@@ -257,26 +257,26 @@ async fn what_the_policy_denies_to_strangers_is_no_page() {
               "Condition": {{"StringNotLike": {{"aws:Referer": "https://blog.example/*"}}}}}}]}}"#
     );
     site.server.put("/bucket?policy", policy).await.expect(204, "");
-    assert_eq!(site.told("/").await, says(200, "home"));
+    assert_eq!(site.visit("/").await, outcome(200, "home"));
     assert_eq!(site.get("/staff/").await.status, 403);
     assert_eq!(
         site.get("/staff").await.status,
         404,
-        "no redirect tells that it is there"
+        "a redirect must not reveal the directory"
     );
     for (page, status) in [("https://blog.example/1", 200), ("https://elsewhere.example/", 403)] {
-        let answer = site
-            .ask("GET", "bucket.localhost", "/photo", &[("referer", page)])
+        let response = site
+            .send("GET", "bucket.localhost", "/photo", &[("referer", page)])
             .await;
-        assert_eq!(answer.status, status, "{page}");
+        assert_eq!(response.status, status, "{page}");
     }
     assert_eq!(site.get("/photo").await.status, 403);
 }
 
 #[tokio::test]
-async fn the_public_access_block_closes_websites() {
+async fn public_access_block_disables_the_website() {
     let site = Site::start(INDEX).await;
-    let store = site.server.door.store();
+    let store = site.server.api.store();
     let counts_as_public = async || {
         let bucket = store.bucket(&BucketName::parse("bucket").unwrap()).await.unwrap();
         is_public(&bucket, &store.settings(&bucket).await.unwrap())
@@ -290,29 +290,29 @@ async fn the_public_access_block_closes_websites() {
     assert_eq!(site.get("/").await.header("x-amz-error-code"), Some("AccessDenied"));
     let put = site.server.delete("/bucket?publicAccessBlock").await;
     put.expect(204, "");
-    assert_eq!(site.told("/").await, says(200, "home"));
+    assert_eq!(site.visit("/").await, outcome(200, "home"));
     site.set("<RedirectAllRequestsTo><HostName>new.example</HostName></RedirectAllRequestsTo>")
         .await;
-    assert!(!counts_as_public().await, "a redirect shows nothing of the bucket");
+    assert!(!counts_as_public().await, "a redirect exposes no objects");
 }
 
 #[tokio::test]
-async fn pages_of_other_sites_are_answered_by_the_rules_of_the_bucket() {
+async fn website_applies_the_cors_rules_of_the_bucket() {
     let site = Site::start(INDEX).await;
     let host = "bucket.localhost";
     let origin = [
         ("origin", "https://app.example"),
         ("access-control-request-method", "GET"),
     ];
-    assert_eq!(site.ask("OPTIONS", host, "/", &origin).await.status, 403);
+    assert_eq!(site.send("OPTIONS", host, "/", &origin).await.status, 403);
     let rules = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.example</AllowedOrigin>\
                  <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
     site.server.put("/bucket?cors", rules).await.expect(200, "");
     for (method, path, status) in [("OPTIONS", "/", 200), ("GET", "/", 200), ("GET", "/none", 404)] {
-        let answer = site.ask(method, host, path, &origin).await;
-        let allowed = answer.header("access-control-allow-origin");
+        let response = site.send(method, host, path, &origin).await;
+        let allowed = response.header("access-control-allow-origin");
         assert_eq!(
-            (answer.status, allowed),
+            (response.status, allowed),
             (status, Some("https://app.example")),
             "{method} {path}"
         );
@@ -321,7 +321,7 @@ async fn pages_of_other_sites_are_answered_by_the_rules_of_the_bucket() {
         assert_eq!(site.get(path).await.header("vary"), Some("Origin"), "{path}");
     }
     let other = [("origin", "https://other.example"), origin[1]];
-    assert_eq!(site.ask("OPTIONS", host, "/", &other).await.status, 403);
+    assert_eq!(site.send("OPTIONS", host, "/", &other).await.status, 403);
 }
 
 #[tokio::test]
@@ -388,40 +388,40 @@ async fn redirects_keep_the_port_and_never_loop() {
     ] {
         site.put(key, key, &[("x-amz-website-redirect-location", target)]).await;
     }
-    for (path, told) in [
-        ("/index.html", says(301, "/")),
-        ("/", says(200, "home")),
-        ("/docs/a", says(301, "/docs/v2/a")),
-        ("/docs/v2/a", says(200, "docs/v2/a")),
-        ("/ping", says(200, "ping")),
-        ("/old/", says(200, "old/index.html")),
-        ("/tls/a", says(301, "https://bucket.localhost:3902/tls/a")),
-        ("/app/x", says(301, "/app/missing")),
-        ("/self", says(200, "self")),
-        ("/a", says(200, "a")),
+    for (path, expected) in [
+        ("/index.html", outcome(301, "/")),
+        ("/", outcome(200, "home")),
+        ("/docs/a", outcome(301, "/docs/v2/a")),
+        ("/docs/v2/a", outcome(200, "docs/v2/a")),
+        ("/ping", outcome(200, "ping")),
+        ("/old/", outcome(200, "old/index.html")),
+        ("/tls/a", outcome(301, "https://bucket.localhost:3902/tls/a")),
+        ("/app/x", outcome(301, "/app/missing")),
+        ("/self", outcome(200, "self")),
+        ("/a", outcome(200, "a")),
     ] {
-        assert_eq!(site.told(path).await, told, "{path}");
+        assert_eq!(site.visit(path).await, expected, "{path}");
     }
     assert_eq!(site.get("/app/missing").await.status, 404);
     let tls = [("x-forwarded-proto", "https")];
     assert_eq!(
-        site.ask("GET", "bucket.localhost", "/tls/a", &tls).await.text(),
+        site.send("GET", "bucket.localhost", "/tls/a", &tls).await.text(),
         "tls/a"
     );
-    let default_port = site.ask("GET", "bucket.localhost:80", "/tls/a", &[]).await;
+    let default_port = site.send("GET", "bucket.localhost:80", "/tls/a", &[]).await;
     assert_eq!(default_port.header("location"), Some("https://bucket.localhost/tls/a"));
 
     site.set("<RedirectAllRequestsTo><HostName>bucket.localhost</HostName></RedirectAllRequestsTo>")
         .await;
-    assert_eq!(site.ask("GET", "bucket.localhost", "/", &[]).await.status, 400);
-    assert_eq!(site.ask("GET", "bucket.web.example", "/", &[]).await.status, 301);
+    assert_eq!(site.send("GET", "bucket.localhost", "/", &[]).await.status, 400);
+    assert_eq!(site.send("GET", "bucket.web.example", "/", &[]).await.status, 301);
 }
 
 #[tokio::test]
 async fn a_website_serves_only_current_versions_and_hides_locks() {
     const HOLD: &str = "x-amz-object-lock-legal-hold";
     let server = Server::start().await;
-    let create = Call::new("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "true");
+    let create = Request::new("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "true");
     create.send(&server).await.expect(200, "");
     let site = Site::on(server, INDEX).await;
     let old = site.server.put("/bucket/docs/index.html", "old").await;

@@ -1,7 +1,7 @@
 //! Object Lock: its configuration, retention and legal holds.
 
 use super::{copy, delete_many, id, set_versioning};
-use crate::common::{Call, Server};
+use crate::common::{Request, Server};
 use crate::forms::signed;
 
 pub(super) const MODE: &str = "x-amz-object-lock-mode";
@@ -10,8 +10,8 @@ pub(super) const HOLD: &str = "x-amz-object-lock-legal-hold";
 pub(super) const BYPASS: &str = "x-amz-bypass-governance-retention";
 pub(super) const FUTURE: &str = "2200-01-01T00:00:00.250Z";
 
-fn create_bucket() -> Call {
-    Call::new("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "True")
+fn create_bucket() -> Request {
+    Request::new("PUT", "/bucket").header("x-amz-bucket-object-lock-enabled", "True")
 }
 
 pub(super) async fn with_object_lock() -> Server {
@@ -20,41 +20,43 @@ pub(super) async fn with_object_lock() -> Server {
     server
 }
 
-pub(super) fn put_retained(mode: &str, until: &str) -> Call {
-    Call::new("PUT", "/bucket/key").header(MODE, mode).header(UNTIL, until)
+pub(super) fn put_retained(mode: &str, until: &str) -> Request {
+    Request::new("PUT", "/bucket/key")
+        .header(MODE, mode)
+        .header(UNTIL, until)
 }
 
-pub(super) fn put_retention(mode: &str, until: &str) -> Call {
+pub(super) fn put_retention(mode: &str, until: &str) -> Request {
     let document = format!("<Retention><Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>");
-    Call::new("PUT", "/bucket/key?retention").body(document)
+    Request::new("PUT", "/bucket/key?retention").body(document)
 }
 
-pub(super) fn put_hold(status: &str) -> Call {
-    Call::new("PUT", "/bucket/key?legal-hold").body(format!("<LegalHold><Status>{status}</Status></LegalHold>"))
+pub(super) fn put_hold(status: &str) -> Request {
+    Request::new("PUT", "/bucket/key?legal-hold").body(format!("<LegalHold><Status>{status}</Status></LegalHold>"))
 }
 
-fn configure(period: &str) -> Call {
+fn configure(period: &str) -> Request {
     let rule = format!("<Rule><DefaultRetention><Mode>GOVERNANCE</Mode>{period}</DefaultRetention></Rule>");
     let document = format!(
         "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
     );
-    Call::new("PUT", "/bucket?object-lock").body(document)
+    Request::new("PUT", "/bucket?object-lock").body(document)
 }
 
 #[tokio::test]
 async fn a_bucket_without_object_lock_rejects_locks() {
     let server = Server::start().await;
     server.put("/bucket/key", "text").await.expect(200, "");
-    for call in [
+    for request in [
         put_retained("GOVERNANCE", FUTURE),
-        Call::new("POST", "/bucket/key?uploads").header(HOLD, "ON"),
+        Request::new("POST", "/bucket/key?uploads").header(HOLD, "ON"),
         copy("/bucket/copy", "null").header(HOLD, "ON"),
         put_retention("GOVERNANCE", FUTURE),
         put_hold("ON"),
-        Call::new("GET", "/bucket/key?retention"),
-        Call::new("GET", "/bucket/key?legal-hold"),
+        Request::new("GET", "/bucket/key?retention"),
+        Request::new("GET", "/bucket/key?legal-hold"),
     ] {
-        call.send(&server).await.expect(400, "InvalidRequest");
+        request.send(&server).await.expect(400, "InvalidRequest");
     }
     server
         .get("/bucket?object-lock")
@@ -101,8 +103,8 @@ async fn recreating_a_bucket_that_has_objects_does_not_enable_object_lock() {
 async fn invalid_locks_are_rejected() {
     let server = with_object_lock().await;
     server.put("/bucket/key", "text").await.expect(200, "");
-    let put = |name, value| Call::new("PUT", "/bucket/key").header(name, value);
-    for (call, code) in [
+    let put = |name, value| Request::new("PUT", "/bucket/key").header(name, value);
+    for (request, code) in [
         (put(MODE, "GOVERNANCE"), "InvalidArgument"),
         (put(UNTIL, FUTURE), "InvalidArgument"),
         (put(HOLD, "on"), "InvalidArgument"),
@@ -113,7 +115,7 @@ async fn invalid_locks_are_rejected() {
         (put_retention("governance", FUTURE), "MalformedXML"),
         (put_hold("abc"), "MalformedXML"),
     ] {
-        call.send(&server).await.expect(400, code);
+        request.send(&server).await.expect(400, code);
     }
     server
         .get("/bucket/key?retention")
@@ -141,7 +143,7 @@ async fn retention_and_legal_hold_protect_a_version() {
     let of_copy = server.head("/bucket/copy").await;
     assert_eq!((of_copy.header(MODE), of_copy.header(HOLD)), (None, None));
 
-    let delete = || Call::new("DELETE", &format!("/bucket/key?versionId={version}"));
+    let delete = || Request::new("DELETE", &format!("/bucket/key?versionId={version}"));
     delete()
         .header(BYPASS, "true")
         .send(&server)
@@ -155,7 +157,7 @@ async fn retention_and_legal_hold_protect_a_version() {
         ["AccessDenied"]
     );
 
-    let remove = Call::new("PUT", "/bucket/key?retention").body("<Retention/>");
+    let remove = Request::new("PUT", "/bucket/key?retention").body("<Retention/>");
     remove.clone().send(&server).await.expect(403, "AccessDenied");
     remove.header(BYPASS, "true").send(&server).await.expect(200, "");
     delete().send(&server).await.expect(204, "");

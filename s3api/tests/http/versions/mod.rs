@@ -3,13 +3,13 @@
 mod locks;
 mod permissions;
 
-use crate::common::{Answer, Call, Server};
+use crate::common::{Request, Response, Server};
 
 const VERSION: &str = "x-amz-version-id";
 const MARKER: &str = "x-amz-delete-marker";
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>color</Key><Value>red</Value></Tag></TagSet></Tagging>";
 
-async fn set_versioning(server: &Server, content: &str) -> Answer {
+async fn set_versioning(server: &Server, content: &str) -> Response {
     let document = format!("<VersioningConfiguration>{content}</VersioningConfiguration>");
     server.put("/bucket?versioning", document).await
 }
@@ -26,22 +26,22 @@ async fn versioned() -> (Server, String, String) {
 }
 
 #[track_caller]
-fn id(answer: &Answer) -> String {
-    assert!(answer.status < 300, "{}", answer.text());
-    answer.header(VERSION).unwrap().to_owned()
+fn id(response: &Response) -> String {
+    assert!(response.status < 300, "{}", response.text());
+    response.header(VERSION).unwrap().to_owned()
 }
 
-fn copy(to: &str, version: &str) -> Call {
-    Call::new("PUT", to).header("x-amz-copy-source", format!("/bucket/key?versionId={version}"))
+fn copy(to: &str, version: &str) -> Request {
+    Request::new("PUT", to).header("x-amz-copy-source", format!("/bucket/key?versionId={version}"))
 }
 
-fn delete_many(versions: &[&str]) -> Call {
+fn delete_many(versions: &[&str]) -> Request {
     let entry = |version: &&str| match *version {
         "" => "<Object><Key>key</Key></Object>".to_owned(),
         _ => format!("<Object><Key>key</Key><VersionId>{version}</VersionId></Object>"),
     };
     let entries: String = versions.iter().map(entry).collect();
-    Call::new("POST", "/bucket?delete").body(format!("<Delete>{entries}</Delete>"))
+    Request::new("POST", "/bucket?delete").body(format!("<Delete>{entries}</Delete>"))
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn versioning_is_configured_and_suspension_writes_null_versions() {
 async fn an_empty_version_id_is_rejected() {
     let (server, _, new) = versioned().await;
     for method in ["GET", "DELETE"] {
-        let response = Call::new(method, "/bucket/key?versionId=").send(&server).await;
+        let response = Request::new(method, "/bucket/key?versionId=").send(&server).await;
         response.expect(400, "InvalidArgument");
     }
     assert_eq!(id(&server.get("/bucket/key").await), new);
@@ -91,16 +91,16 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
         ("HEAD", format!("?versionId={marker}"), 405),
         ("GET", format!("?acl&versionId={marker}"), 405),
     ] {
-        let answer = Call::new(method, &format!("/bucket/key{query}")).send(&server).await;
-        let got = (answer.status, answer.header(MARKER), answer.header(VERSION));
+        let response = Request::new(method, &format!("/bucket/key{query}")).send(&server).await;
+        let got = (response.status, response.header(MARKER), response.header(VERSION));
         assert_eq!(got, (status, Some("true"), Some(marker.as_str())), "{method} {query}");
-        assert_eq!(answer.header("last-modified").is_some(), status == 405);
+        assert_eq!(response.header("last-modified").is_some(), status == 405);
     }
     copy("/bucket/copy", &marker)
         .send(&server)
         .await
         .expect(400, "InvalidRequest");
-    let if_any = |path: &str| Call::new("DELETE", path).header("if-match", "*");
+    let if_any = |path: &str| Request::new("DELETE", path).header("if-match", "*");
     if_any("/bucket/key")
         .send(&server)
         .await
@@ -132,7 +132,7 @@ async fn subresources_belong_to_the_addressed_version() {
     let current = server.get("/bucket/key?tagging").await;
     assert_eq!((id(&current), current.element("Value")), (new.clone(), None));
 
-    let share = Call::new("PUT", &at("acl")).header("x-amz-acl", "public-read");
+    let share = Request::new("PUT", &at("acl")).header("x-amz-acl", "public-read");
     assert_eq!(id(&share.send(&server).await), old);
     assert!(server.get(&at("acl")).await.text().contains("AllUsers"));
     assert!(!server.get("/bucket/key?acl").await.text().contains("AllUsers"));
@@ -145,7 +145,7 @@ async fn subresources_belong_to_the_addressed_version() {
     assert_eq!(current.elements("AnnotationCount"), ["0"]);
     assert_eq!(current.header("x-amz-object-version-id"), Some(new.as_str()));
 
-    let attributes = Call::new("GET", &at("attributes")).header("x-amz-object-attributes", "ETag");
+    let attributes = Request::new("GET", &at("attributes")).header("x-amz-object-attributes", "ETag");
     assert_eq!(id(&attributes.send(&server).await), old);
 }
 

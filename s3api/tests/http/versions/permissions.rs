@@ -5,10 +5,10 @@ use trellis_s3api::bucket::{Access, EVERYONE};
 
 use super::locks::{BYPASS, FUTURE, HOLD, MODE, put_hold, put_retained, put_retention, with_object_lock};
 use super::{MARKER, TAGS, copy, delete_many, id, set_versioning, versioned};
-use crate::common::{Call, Server};
-use crate::rights::access::by_guest;
-use crate::rights::condition_keys::{set_policy, statement};
-use crate::rights::grant;
+use crate::common::{Request, Server};
+use crate::permissions::condition_keys::{set_policy, statement};
+use crate::permissions::grant;
+use crate::permissions::policies::by_guest;
 
 fn rule(effect: &str, actions: &[&str], condition: Value) -> Value {
     let mut statement = statement(effect, condition);
@@ -20,18 +20,18 @@ async fn allow(server: &Server, actions: &[&str]) {
     set_policy(server, rule("Allow", actions, json!({}))).await;
 }
 
-async fn is_allowed(server: &Server, call: Call) -> bool {
-    let answer = by_guest(call).send(server).await;
-    let is_denied = answer.elements("Code") == ["AccessDenied"];
-    assert!(is_denied || answer.status < 300, "{}", answer.text());
+async fn is_allowed(server: &Server, request: Request) -> bool {
+    let response = by_guest(request).send(server).await;
+    let is_denied = response.elements("Code") == ["AccessDenied"];
+    assert!(is_denied || response.status < 300, "{}", response.text());
     !is_denied
 }
 
 #[tokio::test]
 async fn a_version_needs_the_version_action_and_only_that() {
     let (server, old, new) = versioned().await;
-    let at = |method, query: &str| Call::new(method, &format!("/bucket/key?{query}versionId={old}"));
-    for (call, of_current, of_version) in [
+    let at = |method, query: &str| Request::new(method, &format!("/bucket/key?{query}versionId={old}"));
+    for (request, of_current, of_version) in [
         (at("GET", ""), "GetObject", "GetObjectVersion"),
         (copy("/bucket/copy", &old), "GetObject", "GetObjectVersion"),
         (at("GET", "acl&"), "GetObjectAcl", "GetObjectVersionAcl"),
@@ -45,9 +45,9 @@ async fn a_version_needs_the_version_action_and_only_that() {
         (delete_many(&[&new]), "DeleteObject", "DeleteObjectVersion"),
     ] {
         allow(&server, &["PutObject", of_current]).await;
-        assert!(!is_allowed(&server, call.clone()).await, "{of_current}");
+        assert!(!is_allowed(&server, request.clone()).await, "{of_current}");
         allow(&server, &["PutObject", of_version]).await;
-        assert!(is_allowed(&server, call).await, "{of_version}");
+        assert!(is_allowed(&server, request).await, "{of_version}");
     }
 }
 
@@ -55,15 +55,15 @@ async fn a_version_needs_the_version_action_and_only_that() {
 async fn a_public_bucket_exposes_neither_old_versions_nor_markers() {
     let (server, old, _) = versioned().await;
     grant(&server, EVERYONE, Access::Read);
-    let get = |path: &str| Call::new("GET", path).anonymous().send(&server);
+    let get = |path: &str| Request::new("GET", path).anonymous().send(&server);
     get("/bucket/key").await.expect(200, "");
     get(&format!("/bucket/key?versionId={old}"))
         .await
         .expect(403, "AccessDenied");
     let marker = id(&server.delete("/bucket/key").await);
     for path in ["/bucket/key".to_owned(), format!("/bucket/key?versionId={marker}")] {
-        let answer = get(&path).await;
-        assert_eq!((answer.status, answer.header(MARKER)), (403, None));
+        let response = get(&path).await;
+        assert_eq!((response.status, response.header(MARKER)), (403, None));
     }
 }
 
@@ -79,15 +79,15 @@ async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
         let actions = ["GetObjectVersion", "GetObjectVersionTagging"];
         set_policy(&server, rule("Allow", &actions, json!({"StringEquals": condition}))).await;
         for query in ["", "tagging&"] {
-            assert!(is_allowed(&server, Call::new("GET", &at(query, &old))).await);
-            assert!(!is_allowed(&server, Call::new("GET", &at(query, &new))).await);
+            assert!(is_allowed(&server, Request::new("GET", &at(query, &old))).await);
+            assert!(!is_allowed(&server, Request::new("GET", &at(query, &new))).await);
         }
     }
     server.delete("/bucket?policy").await.expect(204, "");
-    let share = Call::new("PUT", "/bucket/key?acl").header("x-amz-acl", "public-read");
+    let share = Request::new("PUT", "/bucket/key?acl").header("x-amz-acl", "public-read");
     share.send(&server).await.expect(200, "");
-    assert!(is_allowed(&server, Call::new("GET", &at("", &new))).await);
-    assert!(!is_allowed(&server, Call::new("GET", &at("", &old))).await);
+    assert!(is_allowed(&server, Request::new("GET", &at("", &new))).await);
+    assert!(!is_allowed(&server, Request::new("GET", &at("", &old))).await);
 }
 
 #[tokio::test]
@@ -95,22 +95,22 @@ async fn a_writer_sets_locks_but_needs_a_policy_to_bypass_them() {
     let server = with_object_lock().await;
     grant(&server, crate::common::GUEST, Access::ReadWrite);
     let version = id(&by_guest(put_retained("GOVERNANCE", FUTURE)).send(&server).await);
-    for call in [
+    for request in [
         put_hold("ON"),
         put_hold("OFF"),
         put_retention("GOVERNANCE", "2201-01-01T00:00:00Z"),
     ] {
-        assert!(is_allowed(&server, call).await);
+        assert!(is_allowed(&server, request).await);
     }
     let bypassing =
-        [put_retention("GOVERNANCE", FUTURE), delete_many(&[&version])].map(|call| call.header(BYPASS, "true"));
-    let configuring = ["/bucket?versioning", "/bucket?object-lock"].map(|path| Call::new("PUT", path));
-    for call in bypassing.clone().into_iter().chain(configuring) {
-        assert!(!is_allowed(&server, call).await);
+        [put_retention("GOVERNANCE", FUTURE), delete_many(&[&version])].map(|request| request.header(BYPASS, "true"));
+    let configuring = ["/bucket?versioning", "/bucket?object-lock"].map(|path| Request::new("PUT", path));
+    for request in bypassing.clone().into_iter().chain(configuring) {
+        assert!(!is_allowed(&server, request).await);
     }
     allow(&server, &["BypassGovernanceRetention"]).await;
-    for call in bypassing {
-        assert!(is_allowed(&server, call).await);
+    for request in bypassing {
+        assert!(is_allowed(&server, request).await);
     }
 }
 
@@ -136,7 +136,7 @@ async fn lock_headers_need_their_own_permissions() {
         ("GetObjectLegalHold", [false, true]),
     ] {
         allow(&server, &["GetObject", action]).await;
-        let head = by_guest(Call::new("HEAD", "/bucket/key")).send(&server).await;
+        let head = by_guest(Request::new("HEAD", "/bucket/key")).send(&server).await;
         assert_eq!([MODE, HOLD].map(|name| head.header(name).is_some()), shown);
     }
 }
@@ -187,11 +187,11 @@ async fn changing_an_annotation_of_a_retained_version_needs_the_bypass() {
     grant(&server, crate::common::GUEST, Access::ReadWrite);
     put_retained("GOVERNANCE", FUTURE).send(&server).await.expect(200, "");
     let path = "/bucket/key?annotation&annotationName=note";
-    let (put, delete) = (Call::new("PUT", path).body("text"), Call::new("DELETE", path));
+    let (put, delete) = (Request::new("PUT", path).body("text"), Request::new("DELETE", path));
     assert!(is_allowed(&server, put.clone()).await);
-    for (call, status) in [(put, 200), (delete, 204)] {
-        call.clone().send(&server).await.expect(403, "AccessDenied");
-        let bypassing = call.header(BYPASS, "true");
+    for (request, status) in [(put, 200), (delete, 204)] {
+        request.clone().send(&server).await.expect(403, "AccessDenied");
+        let bypassing = request.header(BYPASS, "true");
         assert!(!is_allowed(&server, bypassing.clone()).await);
         bypassing.send(&server).await.expect(status, "");
     }
@@ -202,11 +202,11 @@ async fn annotations_of_a_version_need_the_version_action_and_obey_a_deny_of_eit
     let (server, old, _) = versioned().await;
     let named = format!("/bucket/key?annotation&annotationName=note&versionId={old}");
     let list = format!("/bucket/key?annotation&versionId={old}");
-    for (call, of_current) in [
-        (Call::new("PUT", &named).body("text"), "PutObjectAnnotation"),
-        (Call::new("GET", &named), "GetObjectAnnotation"),
-        (Call::new("GET", &list), "ListObjectAnnotations"),
-        (Call::new("DELETE", &named), "DeleteObjectAnnotation"),
+    for (request, of_current) in [
+        (Request::new("PUT", &named).body("text"), "PutObjectAnnotation"),
+        (Request::new("GET", &named), "GetObjectAnnotation"),
+        (Request::new("GET", &list), "ListObjectAnnotations"),
+        (Request::new("DELETE", &named), "DeleteObjectAnnotation"),
     ] {
         let of_version = &*of_current.replace("Object", "ObjectVersion");
         let only = |effect, action| rule(effect, &[action], json!({}));
@@ -220,10 +220,10 @@ async fn annotations_of_a_version_need_the_version_action_and_obey_a_deny_of_eit
             json!([only("Allow", "*"), only("Deny", of_version)]),
         ] {
             set_policy(&server, statements.clone()).await;
-            assert!(!is_allowed(&server, call.clone()).await, "{statements}");
+            assert!(!is_allowed(&server, request.clone()).await, "{statements}");
         }
         allow(&server, &[of_version]).await;
-        assert!(is_allowed(&server, call).await, "{of_version}");
+        assert!(is_allowed(&server, request).await, "{of_version}");
     }
 }
 
@@ -233,9 +233,9 @@ async fn a_response_warns_when_a_bucket_gets_both_versioning_and_a_deny_without_
     let server = Server::start().await;
     let denial_warns = async |actions: &[&str]| {
         let policy = json!({"Statement": rule("Deny", actions, json!({}))});
-        let answer = server.put("/bucket?policy", policy.to_string()).await;
-        answer.expect(204, "");
-        answer.header(WARNING).is_some()
+        let response = server.put("/bucket?policy", policy.to_string()).await;
+        response.expect(204, "");
+        response.header(WARNING).is_some()
     };
     assert!(!denial_warns(&["DeleteObject"]).await);
     for status in ["<Status>Suspended</Status>", "<Status>Enabled</Status>"] {

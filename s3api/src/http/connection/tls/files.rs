@@ -1,4 +1,4 @@
-//! The files of a certificate, and what can be wrong with them.
+//! Loads and validates certificate and key files.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -43,9 +43,9 @@ const NOT_KEYS: [(&str, &str); 2] = [
 /// A certificate with its key, both in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate of the server, and behind it those that lead to an authority that clients know.
+    /// The server certificate, followed by the intermediate certificates of its chain.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The private key of the server certificate.
     pub key: PathBuf,
 }
 
@@ -57,25 +57,25 @@ pub enum UnusableCertificate {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// A file is no PEM, or does not hold what it should.
+    /// A file is not in PEM format, or has no section of the expected kind.
     #[error("{path} contains no {what}: it must be a PEM file with -----BEGIN {label}-----")]
     Nothing {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// The kind of the missing section.
         what: &'static str,
-        /// How it would begin.
+        /// The PEM label of the missing section.
         label: &'static str,
     },
-    /// A file has the right marks with something else between them.
+    /// A file has PEM markers, but its content is invalid.
     #[error("{path} is corrupt: {problem}; copy it again from its source")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         problem: String,
     },
     /// A file is in a format that must be converted first.
@@ -92,12 +92,12 @@ pub enum UnusableCertificate {
         /// The file.
         path: PathBuf,
     },
-    /// The key is of a kind that TLS does not have here.
+    /// The key type is not supported.
     #[error("the key {path} cannot be used: {problem}; use RSA with at least 2048 bits, ECDSA (P-256) or Ed25519")]
     Key {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason given by the TLS library.
         problem: String,
     },
     /// The key belongs to a later certificate of the file.
@@ -106,7 +106,7 @@ pub enum UnusableCertificate {
         /// The file.
         path: PathBuf,
     },
-    /// The two do not belong together.
+    /// The key does not match the certificate.
     #[error(
         "the key {key} does not belong to the certificate {certificate}; use the key that the certificate was issued for"
     )]
@@ -118,10 +118,10 @@ pub enum UnusableCertificate {
     },
 }
 
-/// What shows that a pair of files has changed.
-pub(super) type Stamp = [Option<FileStamp>; 2];
-/// The length of a file, when it was written, its number, and when anything about it changed, such as who may read it.
-type FileStamp = (u64, SystemTime, u64, (i64, i64));
+/// The metadata of both files, which is compared to detect changes.
+pub(super) type Fingerprint = [Option<FileFingerprint>; 2];
+/// A file's length, modification time, inode number and status change time. The last one reveals changed permissions.
+type FileFingerprint = (u64, SystemTime, u64, (i64, i64));
 
 fn hint(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::NotFound {
@@ -134,26 +134,27 @@ fn hint(error: &io::Error) -> &'static str {
 }
 
 impl CertificateFiles {
-    /// What is there now, behind symbolic links.
-    pub(super) fn stamp(&self) -> Stamp {
-        [&self.certificate, &self.key].map(|path| fs::metadata(path).ok().map(|found| stamp(&found)))
+    /// Reads the current metadata of both files, following symbolic links.
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        [&self.certificate, &self.key].map(|path| fs::metadata(path).ok().map(|found| fingerprint(&found)))
     }
 
     pub(super) fn read(&self) -> Result<CertifiedKey, UnusableCertificate> {
         let chain = self.chain()?;
         let provider = ring::default_provider();
-        let fitting =
-            |chain| CertifiedKey::from_der(chain, self.private_key()?, &provider).map_err(|error| self.refused(error));
-        let fits = fitting(chain.clone());
-        // People put the chain together by hand, and begin at the wrong end.
-        let is_later = |place: usize| fitting(chain[place..].to_vec()).is_ok();
-        match fits {
+        let pair_with_key = |chain| {
+            CertifiedKey::from_der(chain, self.private_key()?, &provider).map_err(|error| self.classify_error(error))
+        };
+        let paired = pair_with_key(chain.clone());
+        // Chains that are assembled by hand are often in reverse order.
+        let is_later = |place: usize| pair_with_key(chain[place..].to_vec()).is_ok();
+        match paired {
             Err(UnusableCertificate::Mismatch { .. }) if (1..chain.len()).any(is_later) => {
                 Err(UnusableCertificate::Order {
                     path: self.certificate.clone(),
                 })
             }
-            fits => fits,
+            paired => paired,
         }
     }
 
@@ -161,10 +162,10 @@ impl CertificateFiles {
         let path = &self.certificate;
         let text = read_pem(path)?;
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let chain = found.map_err(|error| damaged(path, &pem_problem(&error)))?;
+        let chain = found.map_err(|error| corrupt(path, &pem_problem(&error)))?;
         if chain.is_empty() {
             let other = other_format(path, &text, &NOT_CERTIFICATES);
-            return Err(other.unwrap_or_else(|| nothing(path, "certificate", "CERTIFICATE")));
+            return Err(other.unwrap_or_else(|| missing_section(path, "certificate", "CERTIFICATE")));
         }
         Ok(chain)
     }
@@ -177,13 +178,13 @@ impl CertificateFiles {
             Err(_) if is_encrypted(&text) => Err(UnusableCertificate::Locked { path: path.clone() }),
             Err(pem::Error::NoItemsFound) => {
                 let other = other_format(path, &text, &NOT_KEYS);
-                Err(other.unwrap_or_else(|| nothing(path, "private key", "PRIVATE KEY")))
+                Err(other.unwrap_or_else(|| missing_section(path, "private key", "PRIVATE KEY")))
             }
-            Err(error) => Err(damaged(path, &pem_problem(&error))),
+            Err(error) => Err(corrupt(path, &pem_problem(&error))),
         }
     }
 
-    fn refused(&self, error: Error) -> UnusableCertificate {
+    fn classify_error(&self, error: Error) -> UnusableCertificate {
         if error == Error::InconsistentKeys(InconsistentKeys::KeyMismatch) {
             return UnusableCertificate::Mismatch {
                 certificate: self.certificate.clone(),
@@ -191,7 +192,7 @@ impl CertificateFiles {
             };
         }
         if matches!(error, Error::InvalidCertificate(_)) {
-            return damaged(&self.certificate, &error);
+            return corrupt(&self.certificate, &error);
         }
         UnusableCertificate::Key {
             path: self.key.clone(),
@@ -201,7 +202,7 @@ impl CertificateFiles {
 }
 
 #[cfg(unix)]
-fn stamp(found: &Metadata) -> FileStamp {
+fn fingerprint(found: &Metadata) -> FileFingerprint {
     use std::os::unix::fs::MetadataExt as _;
     (
         found.len(),
@@ -212,7 +213,7 @@ fn stamp(found: &Metadata) -> FileStamp {
 }
 
 #[cfg(not(unix))]
-fn stamp(found: &Metadata) -> FileStamp {
+fn fingerprint(found: &Metadata) -> FileFingerprint {
     let written = found.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     (found.len(), written, 0, (0, 0))
 }
@@ -232,7 +233,7 @@ fn read_pem(path: &Path) -> Result<String, UnusableCertificate> {
     }
     // The parser skips a section without a BEGIN line, which would drop a certificate from the chain.
     if sections != text.matches("-----END ").count() {
-        return Err(damaged(path, &"a BEGIN or END line is missing or incomplete"));
+        return Err(corrupt(path, &"a BEGIN or END line is missing or incomplete"));
     }
     Ok(text)
 }
@@ -274,12 +275,12 @@ fn pem_problem(error: &pem::Error) -> String {
     }
 }
 
-fn nothing(path: &Path, what: &'static str, label: &'static str) -> UnusableCertificate {
+fn missing_section(path: &Path, what: &'static str, label: &'static str) -> UnusableCertificate {
     let path = path.to_owned();
     UnusableCertificate::Nothing { path, what, label }
 }
 
-fn damaged(path: &Path, error: &impl ToString) -> UnusableCertificate {
+fn corrupt(path: &Path, error: &impl ToString) -> UnusableCertificate {
     UnusableCertificate::Damaged {
         path: path.to_owned(),
         problem: error.to_string(),

@@ -1,8 +1,8 @@
-//! TLS: certificates from files, chosen by the name that a client asks for, and read again when the files change.
+//! TLS with certificates from files, selected by server name (SNI) and reloaded when the files change.
 //!
-//! Who renews certificates replaces files, and knows nothing of this program. So the files are looked at every few
-//! seconds, through symbolic links, as certbot and Kubernetes make them. New ones are used once they have stopped changing and
-//! fit together; until then, and if they never do, the old ones stay in use.
+//! Renewal tools replace files without notifying the server. The files are therefore polled every few seconds,
+//! following the symbolic links that certbot and Kubernetes create. New files are used once they have stopped changing
+//! and the key matches the certificate. Until then, the previous certificates remain in use.
 
 mod files;
 mod validity;
@@ -28,24 +28,24 @@ use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
 use crate::http::clock::WallTime;
-use files::Stamp;
+use files::Fingerprint;
 use validity::Validity;
 
-/// How often the files are looked at.
-const LOOK_INTERVAL_MS: u64 = 5_000;
-/// What a client may ask to speak, the best first.
+/// The interval at which the files are checked for changes.
+const POLL_INTERVAL_MS: u64 = 5_000;
+/// The ALPN protocols, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
-/// How every TLS connection begins: a record of the handshake.
+/// The first byte of every TLS connection: the content type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 22;
-/// What a client is told that begins with anything else.
-const SPEAK_TLS: &[u8] =
+/// The response to a client that does not start with a TLS handshake.
+const TLS_REQUIRED_RESPONSE: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 67\r\nconnection: close\r\n\r\n\
     This port speaks TLS. Write https:// in place of http:// to use it.";
-/// How much such a client may still send, and for how long, before the connection is closed.
-const FAREWELL_MAX_BYTES: u64 = 64 << 10;
-const FAREWELL_MAX_MS: u64 = 1_000;
+/// How much input from such a client is discarded, and for how long, before the connection is closed.
+const LINGER_MAX_BYTES: u64 = 64 << 10;
+const LINGER_MAX_MS: u64 = 1_000;
 
-/// The certificates of a server. Clones are the same ones.
+/// The certificates of a server. Clones share the state.
 #[derive(Clone)]
 pub struct Certificates(Arc<Shared>);
 
@@ -53,17 +53,17 @@ struct Shared {
     files: Vec<CertificateFiles>,
     keys: Arc<Keys>,
     config: Arc<ServerConfig>,
-    seen: Mutex<Seen>,
+    state: Mutex<WatchState>,
 }
 
-/// What was found when the files were looked at.
-struct Seen {
-    /// The files as they were read.
-    read: Vec<Stamp>,
-    /// The files as they were last.
-    last: Vec<Stamp>,
-    /// What the log was told of the validity of each certificate.
-    told: Vec<Validity>,
+/// The results of previous checks of the files.
+struct WatchState {
+    /// The metadata of the files when they were last loaded.
+    read: Vec<Fingerprint>,
+    /// The metadata of the files at the last check.
+    last: Vec<Fingerprint>,
+    /// The validity of each certificate at the last check, so that each warning is logged once.
+    reported: Vec<Validity>,
     /// Why the latest reload failed.
     failure: Option<String>,
 }
@@ -72,10 +72,10 @@ struct Seen {
 struct Keys(Mutex<Arc<Vec<Arc<CertifiedKey>>>>);
 
 impl Certificates {
-    /// Reads the files. The first certificate is for clients that name no host, or one that no certificate is for.
+    /// Loads the files. The first certificate is the default for clients that send no server name or an unknown one.
     pub fn load(files: Vec<CertificateFiles>) -> Result<Certificates, UnusableCertificate> {
-        // What changes while it is read is read again.
-        let stamps = stamps(&files);
+        // Take the metadata first, so that a file that changes while it is read is reloaded later.
+        let fingerprints = fingerprints(&files);
         let keys = Arc::new(Keys(Mutex::new(Arc::new(read(&files)?))));
         let provider = Arc::new(ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -88,10 +88,10 @@ impl Certificates {
             config.ticketer = ticketer;
         }
         Ok(Certificates(Arc::new(Shared {
-            seen: Mutex::new(Seen {
-                read: stamps.clone(),
-                last: stamps,
-                told: vec![Validity::Valid; files.len()],
+            state: Mutex::new(WatchState {
+                read: fingerprints.clone(),
+                last: fingerprints,
+                reported: vec![Validity::Valid; files.len()],
                 failure: None,
             }),
             files,
@@ -100,7 +100,7 @@ impl Certificates {
         })))
     }
 
-    /// What to know about the certificates at this time: those that clients refuse, or will soon.
+    /// Warnings about certificates that clients reject at the time `now`, or will reject soon.
     pub fn warnings(&self, now: WallTime) -> Vec<String> {
         let keys = self.0.keys.get();
         let pairs = self.0.files.iter().zip(keys.iter());
@@ -118,91 +118,93 @@ impl Certificates {
 
     /// Why the current files cannot be loaded, if the latest reload failed.
     pub fn reload_failure(&self) -> Option<String> {
-        self.seen().failure.clone()
+        self.state().failure.clone()
     }
 
     /// Reads the files now and logs the result. If they are unusable, the previous certificates remain in use. Blocks.
     pub fn reload(&self) {
-        let mut seen = self.seen();
-        seen.last = stamps(&self.0.files);
-        seen.failure = None;
-        self.replace_keys(&mut seen);
+        let mut state = self.state();
+        state.last = fingerprints(&self.0.files);
+        state.failure = None;
+        self.replace_keys(&mut state);
     }
 
-    /// Looks at the files again and again, and tells the log what it finds; `clock` says what time it is.
+    /// Polls the files forever, reloads them when they change, and logs expiry warnings. `clock` returns the current
+    /// time.
     pub async fn watch(self, clock: impl Fn() -> WallTime) {
         loop {
-            self.tell(clock());
-            sleep(Duration::from_millis(LOOK_INTERVAL_MS)).await;
-            self.look();
+            self.log_warnings(clock());
+            sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+            self.reload_if_changed();
         }
     }
 
-    /// Reads the files again if they have changed, and did not change since the last look: a pair is not replaced in one step.
-    fn look(&self) {
-        let mut seen = self.seen();
-        let now = stamps(&self.0.files);
-        let is_settled = now == seen.last;
-        seen.last.clone_from(&now);
+    /// Reloads changed files once they are the same in two consecutive checks, because a pair is not replaced
+    /// atomically.
+    fn reload_if_changed(&self) {
+        let mut state = self.state();
+        let now = fingerprints(&self.0.files);
+        let is_stable = now == state.last;
+        state.last.clone_from(&now);
         // A failure is retried, because its cause may be outside the files, such as a shortage of file descriptors.
-        if is_settled && (now != seen.read || seen.failure.is_some()) {
-            self.replace_keys(&mut seen);
+        if is_stable && (now != state.read || state.failure.is_some()) {
+            self.replace_keys(&mut state);
         }
     }
 
-    fn replace_keys(&self, seen: &mut Seen) {
-        seen.read.clone_from(&seen.last);
+    fn replace_keys(&self, state: &mut WatchState) {
+        state.read.clone_from(&state.last);
         match read(&self.0.files) {
             Ok(keys) => {
                 self.0.keys.set(keys);
-                seen.told.fill(Validity::Valid);
-                seen.failure = None;
+                state.reported.fill(Validity::Valid);
+                state.failure = None;
                 info!("certificates reloaded");
             }
             Err(error) => {
-                let previous = seen.failure.replace(error.to_string());
-                if previous != seen.failure {
+                let previous = state.failure.replace(error.to_string());
+                if previous != state.failure {
                     warn!(%error, "cannot load the changed certificates; the previous ones remain in use");
                 }
             }
         }
     }
 
-    /// Warns once of each certificate that ends.
-    fn tell(&self, now: WallTime) {
+    /// Logs a warning for each certificate that is expiring or invalid, once per change of its validity.
+    fn log_warnings(&self, now: WallTime) {
         let keys = self.0.keys.get();
-        let mut seen = self.seen();
-        for ((files, key), told) in self.0.files.iter().zip(keys.iter()).zip(&mut seen.told) {
+        let mut state = self.state();
+        for ((files, key), reported) in self.0.files.iter().zip(keys.iter()).zip(&mut state.reported) {
             let validity = validity::of(key, now);
-            if let Some(warning) = validity.warning(files).filter(|_| validity != *told) {
+            if let Some(warning) = validity.warning(files).filter(|_| validity != *reported) {
                 warn!("{warning}");
             }
-            *told = validity;
+            *reported = validity;
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, WatchState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does the handshake with a client; nothing if it is none, which concerns the client alone.
+    /// Performs the TLS handshake. Returns `None` if it fails, which affects only this client.
     pub async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        self.greet(stream, self.0.config.clone()).await
+        self.handshake(stream, self.0.config.clone()).await
     }
 
-    /// The same for a server that speaks HTTP/1.1 alone.
+    /// Like [`accept`](Self::accept), for a server that supports only HTTP/1.1.
     pub async fn accept_http1(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         let mut config = ServerConfig::clone(&self.0.config);
         config.alpn_protocols.retain(|protocol| protocol != PROTOCOLS[0]);
-        self.greet(stream, Arc::new(config)).await
+        self.handshake(stream, Arc::new(config)).await
     }
 
-    async fn greet(&self, stream: TcpStream, config: Arc<ServerConfig>) -> Option<TlsStream<TcpStream>> {
+    async fn handshake(&self, stream: TcpStream, config: Arc<ServerConfig>) -> Option<TlsStream<TcpStream>> {
         let mut first = [0];
         stream.peek(&mut first).await.ok().filter(|&length| length > 0)?;
         if first != [HANDSHAKE_RECORD] {
-            // Who does not see an answer within a moment does not read it.
-            let _ = timeout(Duration::from_millis(FAREWELL_MAX_MS), ask_for_tls(stream)).await;
+            // Best effort: a client that has not read the response by the timeout is not going to.
+            let _ = timeout(Duration::from_millis(LINGER_MAX_MS), reject_plain_http(stream)).await;
             return None;
         }
         let accepted = TlsAcceptor::from(config).accept(stream).await;
@@ -212,21 +214,19 @@ impl Certificates {
     }
 }
 
-fn stamps(files: &[CertificateFiles]) -> Vec<Stamp> {
-    files.iter().map(CertificateFiles::stamp).collect()
+fn fingerprints(files: &[CertificateFiles]) -> Vec<Fingerprint> {
+    files.iter().map(CertificateFiles::fingerprint).collect()
 }
 
 fn read(files: &[CertificateFiles]) -> Result<Vec<Arc<CertifiedKey>>, UnusableCertificate> {
     files.iter().map(|files| files.read().map(Arc::new)).collect()
 }
 
-async fn ask_for_tls(mut stream: TcpStream) -> std::io::Result<()> {
-    stream.write_all(SPEAK_TLS).await?;
+async fn reject_plain_http(mut stream: TcpStream) -> std::io::Result<()> {
+    stream.write_all(TLS_REQUIRED_RESPONSE).await?;
     stream.shutdown().await?;
-    // A socket that is closed with bytes unread takes the answer back.
-    copy(&mut stream.take(FAREWELL_MAX_BYTES), &mut sink())
-        .await
-        .map(|_| ())
+    // Closing a socket with unread input causes a reset, which would discard the response.
+    copy(&mut stream.take(LINGER_MAX_BYTES), &mut sink()).await.map(|_| ())
 }
 
 impl Keys {
@@ -238,7 +238,8 @@ impl Keys {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
     }
 
-    /// The certificate for the name, of a kind that the client can verify; or else the first that it can.
+    /// Selects among the certificates whose signature scheme the client supports: the one for `name`, or else the
+    /// first.
     fn choose(&self, name: Option<&str>, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let keys = self.get();
         let usable = || keys.iter().filter(|key| key.key.choose_scheme(schemes).is_some());

@@ -8,7 +8,7 @@ use super::*;
 
 const SCHEMES: [SignatureScheme; 1] = [SignatureScheme::ECDSA_NISTP256_SHA256];
 
-/// A certificate for the names, valid through the year 2020, and its key.
+/// Generates a certificate for the names, valid for the year 2020, and its key.
 fn pair(names: &[&str]) -> (String, String) {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let mut params = CertificateParams::new(names).unwrap();
@@ -18,10 +18,10 @@ fn pair(names: &[&str]) -> (String, String) {
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
-fn write(folder: &Path, (certificate, key): &(String, String)) -> CertificateFiles {
+fn write(directory: &Path, (certificate, key): &(String, String)) -> CertificateFiles {
     let files = CertificateFiles {
-        certificate: folder.join("fullchain.pem"),
-        key: folder.join("privkey.pem"),
+        certificate: directory.join("fullchain.pem"),
+        key: directory.join("privkey.pem"),
     };
     fs::write(&files.certificate, certificate).unwrap();
     fs::write(&files.key, key).unwrap();
@@ -32,22 +32,22 @@ fn problem(files: &CertificateFiles) -> String {
     Certificates::load(vec![files.clone()]).unwrap_err().to_string()
 }
 
-/// The certificate that clients get that ask for the name.
+/// The certificate that a client receives for this server name.
 fn chosen(certificates: &Certificates, name: &str) -> Vec<u8> {
     certificates.0.keys.choose(Some(name), &SCHEMES).unwrap().cert[0].to_vec()
 }
 
 #[test]
-fn clients_get_the_certificate_for_the_name_that_they_ask_for() {
-    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+fn certificate_is_selected_by_server_name() {
+    let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let names = [
         ["s3.example.org", "*.s3.example.org"],
         ["example.net", "www.example.net"],
     ];
-    let files = folders
+    let files = directories
         .iter()
         .zip(names)
-        .map(|(folder, names)| write(folder.path(), &pair(&names)));
+        .map(|(directory, names)| write(directory.path(), &pair(&names)));
     let certificates = Certificates::load(files.collect()).unwrap();
     let [first, second] = ["s3.example.org", "www.example.net"].map(|name| chosen(&certificates, name));
     assert_ne!(first, second);
@@ -59,37 +59,37 @@ fn clients_get_the_certificate_for_the_name_that_they_ask_for() {
 }
 
 #[test]
-fn what_is_wrong_with_the_files_is_said_with_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
+fn errors_for_unusable_files_state_the_cause_and_remedy() {
+    let directory = tempfile::tempdir().unwrap();
     let (good, other) = (pair(&["a.example"]), pair(&["b.example"]));
-    let files = write(folder.path(), &good);
+    let files = write(directory.path(), &good);
     assert!(Certificates::load(vec![files.clone()]).is_ok());
     let chain = format!("{}{}", other.0, good.0);
     let locked = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n".to_owned();
-    let damaged = good.0.replace("\nMII", "\nMIII");
-    for (bad, says) in [
+    let corrupt = good.0.replace("\nMII", "\nMIII");
+    for (bad, expected) in [
         ((good.0.clone(), other.1.clone()), "does not belong to the certificate"),
         ((chain, good.1.clone()), "must come first"),
         ((good.1.clone(), good.1.clone()), "contains no certificate"),
         ((good.0.clone(), good.0.clone()), "contains no private key"),
         ((good.0.clone(), locked), "openssl pkey"),
-        ((damaged, good.1.clone()), "is corrupt"),
+        ((corrupt, good.1.clone()), "is corrupt"),
     ] {
-        let error = problem(&write(folder.path(), &bad));
-        assert!(error.contains(says), "{error}");
+        let error = problem(&write(directory.path(), &bad));
+        assert!(error.contains(expected), "{error}");
     }
     fs::remove_file(&files.key).unwrap();
-    write(folder.path(), &good);
+    write(directory.path(), &good);
     fs::remove_file(&files.certificate).unwrap();
     assert!(problem(&files).contains("check that the path is correct"));
 }
 
 #[test]
-fn chain_is_read_whole_however_it_was_saved() {
-    let folder = tempfile::tempdir().unwrap();
+fn complete_chain_is_read_despite_encoding_and_line_breaks() {
+    let directory = tempfile::tempdir().unwrap();
     let ((server, key), (authority, _)) = (pair(&["a.example"]), pair(&["authority.example"]));
     let chain = format!("{server}{authority}");
-    let files = write(folder.path(), &(chain.clone(), key.clone()));
+    let files = write(directory.path(), &(chain.clone(), key.clone()));
     let expected = files.read().unwrap().cert;
     assert_eq!(expected.len(), 2);
     let utf16 = |text: &str| -> Vec<u8> {
@@ -115,7 +115,7 @@ fn chain_is_read_whole_however_it_was_saved() {
 
 #[test]
 fn file_in_another_format_is_rejected_with_its_cause() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (certificate, key) = pair(&["a.example"]);
     let section = |label: &str, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
     let traditional = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
@@ -131,19 +131,19 @@ fn file_in_another_format_is_rejected_with_its_cause() {
         ((section("CERTIFICATE", "A?AA"), key.clone()), "Base64"),
         ((headless, key.clone()), "BEGIN or END line is missing"),
     ] {
-        let error = problem(&write(folder.path(), &bad));
+        let error = problem(&write(directory.path(), &bad));
         assert!(error.contains(cause), "{error}");
     }
-    let files = write(folder.path(), &(certificate, key));
+    let files = write(directory.path(), &(certificate, key));
     fs::write(&files.certificate, &files.read().unwrap().cert[0]).unwrap();
     assert!(problem(&files).contains("binary file"));
 }
 
-/// As certbot does it: one link after the other.
+/// certbot replaces the two symbolic links one after the other.
 #[test]
 fn renewed_certificates_are_used_once_both_files_are_there() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
     let versions = ["1", "2"].map(|version| {
         fs::create_dir(at(version)).unwrap();
         write(&at(version), &pair(&["a.example"]))
@@ -161,52 +161,56 @@ fn renewed_certificates_are_used_once_both_files_are_there() {
         symlink(to, from).unwrap();
     };
     link(&versions[1].certificate, &live.certificate);
-    certificates.look();
-    certificates.look();
+    certificates.reload_if_changed();
+    certificates.reload_if_changed();
     assert_eq!(
         chosen(&certificates, "a.example"),
         old,
         "the new certificate has no key yet"
     );
     link(&versions[1].key, &live.key);
-    certificates.look();
-    assert_eq!(chosen(&certificates, "a.example"), old, "there may be more to come");
-    certificates.look();
+    certificates.reload_if_changed();
+    assert_eq!(
+        chosen(&certificates, "a.example"),
+        old,
+        "the files may still be changing"
+    );
+    certificates.reload_if_changed();
     let new = chosen(&certificates, "a.example");
     assert_ne!(new, old);
     fs::remove_file(&live.key).unwrap();
-    certificates.look();
-    certificates.look();
+    certificates.reload_if_changed();
+    certificates.reload_if_changed();
     assert_eq!(chosen(&certificates, "a.example"), new);
 }
 
-/// A key that this program may not read at first: nothing in the file changes when that is mended.
+/// Fixing the permissions of an unreadable key changes neither its content nor its modification time.
 #[test]
 fn files_are_read_again_when_their_permissions_change() {
-    let folder = tempfile::tempdir().unwrap();
-    let files = write(folder.path(), &pair(&["a.example"]));
-    let (before, other) = (files.stamp(), folder.path().join("other"));
+    let directory = tempfile::tempdir().unwrap();
+    let files = write(directory.path(), &pair(&["a.example"]));
+    let (before, other) = (files.fingerprint(), directory.path().join("other"));
     let changed = |path: &Path| {
         let found = fs::metadata(path).unwrap();
         (found.ctime(), found.ctime_nsec())
     };
-    // The clock of a file system moves in steps.
+    // File timestamps are coarse, so wait until they have advanced.
     while {
         fs::write(&other, "").unwrap();
         changed(&other) == changed(&files.key)
     } {}
     fs::set_permissions(&files.key, Permissions::from_mode(0o400)).unwrap();
-    assert_ne!(files.stamp(), before);
+    assert_ne!(files.fingerprint(), before);
 }
 
 #[test]
-fn certificates_that_end_are_told_of() {
-    let folder = tempfile::tempdir().unwrap();
-    let certificates = Certificates::load(vec![write(folder.path(), &pair(&["a.example"]))]).unwrap();
+fn expiring_and_invalid_certificates_cause_warnings() {
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
     // 1 January 2021.
     let end = 1_609_459_200;
     let day = 86_400;
-    for (time, says) in [
+    for (time, expected) in [
         (end - 400 * day, Some("not valid yet")),
         (end - 30 * day, None),
         (end - 3 * day - 1, Some("expires in 3 days")),
@@ -214,9 +218,9 @@ fn certificates_that_end_are_told_of() {
         (end + day, Some("has expired")),
     ] {
         let warnings = certificates.warnings(WallTime::from_seconds(time));
-        assert_eq!(warnings.len(), usize::from(says.is_some()), "{warnings:?}");
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
         assert!(
-            warnings.iter().all(|warning| warning.contains(says.unwrap())),
+            warnings.iter().all(|warning| warning.contains(expected.unwrap())),
             "{warnings:?}"
         );
     }
@@ -224,14 +228,14 @@ fn certificates_that_end_are_told_of() {
 
 #[test]
 fn short_lived_certificate_is_reported_only_when_its_renewal_is_overdue() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut params = CertificateParams::new(["a.example".to_owned()]).unwrap();
     // From 2050 on, a certificate uses another encoding of the time.
     params.not_before = date_time_ymd(2049, 12, 28);
     params.not_after = date_time_ymd(2050, 1, 3);
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
     let pair = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
-    let files = write(folder.path(), &pair);
+    let files = write(directory.path(), &pair);
     let certificates = Certificates::load(vec![files.clone()]).unwrap();
     let end = params.not_after.unix_timestamp();
     let expiry = (files.certificate, WallTime::from_seconds(end));
@@ -242,15 +246,15 @@ fn short_lived_certificate_is_reported_only_when_its_renewal_is_overdue() {
 
 #[test]
 fn reload_applies_new_files_at_once_and_reports_unusable_ones() {
-    let folder = tempfile::tempdir().unwrap();
-    let certificates = Certificates::load(vec![write(folder.path(), &pair(&["a.example"]))]).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
     let old = chosen(&certificates, "a.example");
     let renewed = pair(&["a.example"]);
-    write(folder.path(), &(renewed.0.clone(), pair(&["a.example"]).1));
+    write(directory.path(), &(renewed.0.clone(), pair(&["a.example"]).1));
     certificates.reload();
     assert_eq!(chosen(&certificates, "a.example"), old);
     assert!(certificates.reload_failure().unwrap().contains("does not belong"));
-    write(folder.path(), &renewed);
+    write(directory.path(), &renewed);
     certificates.reload();
     assert_ne!(chosen(&certificates, "a.example"), old);
     assert_eq!(certificates.reload_failure(), None);

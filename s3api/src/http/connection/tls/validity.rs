@@ -17,11 +17,11 @@ pub(super) enum Validity {
     /// It is valid, or its period cannot be parsed.
     Valid,
     /// Its renewal is overdue, and this many full days are left.
-    Ending(i64),
+    Expiring(i64),
     /// It has expired.
-    Ended,
+    Expired,
     /// It is not valid yet.
-    Later,
+    NotYetValid,
 }
 
 /// The state of the server certificate at this time.
@@ -31,30 +31,30 @@ pub(super) fn of(key: &CertifiedKey, now: WallTime) -> Validity {
     };
     let left = end.seconds() - now.seconds();
     if now < start {
-        Validity::Later
+        Validity::NotYetValid
     } else if left < 0 {
-        Validity::Ended
+        Validity::Expired
     } else if left < OVERDUE_SECONDS.min((end.seconds() - start.seconds()) / 4) {
-        Validity::Ending(left / DAY_SECONDS)
+        Validity::Expiring(left / DAY_SECONDS)
     } else {
         Validity::Valid
     }
 }
 
 impl Validity {
-    /// What to do about it.
+    /// The warning for the operator, with its remedy; `None` if the certificate is valid.
     pub(super) fn warning(self, files: &CertificateFiles) -> Option<String> {
         let file = files.certificate.display();
         Some(match self {
             Validity::Valid => return None,
-            Validity::Ending(0) => {
+            Validity::Expiring(0) => {
                 format!("the certificate {file} expires today; renew it, or clients will refuse to connect")
             }
-            Validity::Ending(days) => {
+            Validity::Expiring(days) => {
                 format!("the certificate {file} expires in {days} days; check that automatic renewal is working")
             }
-            Validity::Ended => format!("the certificate {file} has expired, and clients refuse to connect; renew it"),
-            Validity::Later => {
+            Validity::Expired => format!("the certificate {file} has expired, and clients refuse to connect; renew it"),
+            Validity::NotYetValid => {
                 format!(
                     "the certificate {file} is not valid yet, and clients refuse to connect; check the system clock"
                 )

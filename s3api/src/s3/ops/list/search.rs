@@ -11,15 +11,15 @@ use hyper::header::{CACHE_CONTROL, HeaderName};
 use crate::bucket::{Action, BucketInfo, access};
 use crate::encryption::{AttributeKey, DEFAULT_KEY};
 use crate::error::StoreError;
-use crate::http::answer::Answer;
 use crate::http::connection::now;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
+use crate::http::response::S3Response;
 use crate::object::{Etag, Metadata, ObjectInfo, ObjectKey, Timestamp};
 use crate::query::{Filter, Protected, QUERY_MAX_BYTES};
 use crate::routing::search::queries;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 use crate::store::listing::{Entry, Listing, PAGE_MAX_ENTRIES};
 use crate::store::scan::ListedObject;
@@ -30,21 +30,21 @@ const FILTER_TIME: Duration = Duration::from_secs(1);
 const GROUPS: [Protected; 2] = [Protected::Metadata, Protected::Tags];
 
 /// The filter of a request, if it has a query. An empty query is an error, since it is usually an unset variable.
-pub(super) fn filter(call: &Call) -> Result<Option<Filter>, Fault> {
-    let mut given = queries(&call.query, &call.headers);
+pub(super) fn filter(request: &S3Request) -> Result<Option<Filter>, S3Error> {
+    let mut given = queries(&request.query, &request.headers);
     let Some((name, value)) = given.next() else {
         return Ok(None);
     };
     let echo = String::from_utf8_lossy(value.get(..QUERY_MAX_BYTES).unwrap_or(value));
-    let invalid = |message: String| Fault::argument(name, &echo, message);
+    let invalid = |message: String| S3Error::argument(name, &echo, message);
     if let Some((other, _)) = given.find(|(_, other)| *other != value) {
         return Err(invalid(format!(
             "The request has different queries in {name} and {other}."
         )));
     }
-    if let Some(delimiter) = call.query.text("delimiter") {
+    if let Some(delimiter) = request.query.text("delimiter") {
         let message = "A search does not support a delimiter. Remove it, and restrict the search with a prefix.";
-        return Err(Fault::argument("delimiter", delimiter, message));
+        return Err(S3Error::argument("delimiter", delimiter, message));
     }
     let text = std::str::from_utf8(value).map_err(|error| {
         let byte = error.valid_up_to() + 1;
@@ -58,20 +58,23 @@ pub(super) fn filter(call: &Call) -> Result<Option<Filter>, Fault> {
 
 /// One page of matches, and the continuation token if there may be more.
 pub(super) async fn page<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
+    server: &ServerState<S>,
+    request: &S3Request,
     bucket: &BucketInfo,
     filter: Filter,
     limit: usize,
-) -> Result<(Listing<ListedObject>, Option<String>), Fault> {
-    let key = token_key(&door.store, bucket).await?;
-    let from = match (call.query.text("continuation-token"), call.query.text("start-after")) {
+) -> Result<(Listing<ListedObject>, Option<String>), S3Error> {
+    let key = token_key(&server.store, bucket).await?;
+    let from = match (
+        request.query.text("continuation-token"),
+        request.query.text("start-after"),
+    ) {
         (Some(token), _) => open_token(&key, token)?,
         (None, Some(after)) => format!("{after}\0"),
         (None, None) => String::new(),
     };
-    let prefix = call.query.get("prefix").unwrap_or_default().to_owned();
-    let is_readable = |group| !filter.uses(group) || may_read_all(call, bucket, group, &prefix);
+    let prefix = request.query.get("prefix").unwrap_or_default().to_owned();
+    let is_readable = |group| !filter.uses(group) || may_read_all(request, bucket, group, &prefix);
     let is_unrestricted = GROUPS.into_iter().all(is_readable);
     let search = Search {
         prefix,
@@ -81,29 +84,29 @@ pub(super) async fn page<S: ObjectStore>(
     };
     let page = match limit {
         0 => SearchPage::default(),
-        _ if is_unrestricted => door.store.search(bucket, search).await?,
-        _ => filter_here(door, call, bucket, search, &filter).await?,
+        _ if is_unrestricted => server.store.search(bucket, search).await?,
+        _ => filter_locally(server, request, bucket, search, &filter).await?,
     };
     let entries = page.objects.into_iter().map(|object| Entry::Item(object.listed));
     let listing = Listing {
         entries: entries.collect(),
         truncated: page.next.is_some(),
     };
-    let token = page.next.map(|next| key.seal(&door.store, &[], next.as_bytes()));
+    let token = page.next.map(|next| key.seal(&server.store, &[], next.as_bytes()));
     Ok((listing, token))
 }
 
 /// Confirms that the query was applied. A cache that ignores the query's header must not serve the result as a listing.
-pub(super) fn applied(answer: Answer) -> Answer {
-    answer
+pub(super) fn with_applied_header(response: S3Response) -> S3Response {
+    response
         .header(HeaderName::from_static("x-trellis-query-applied"), "true")
         .header(CACHE_CONTROL, "no-store")
 }
 
 /// Reads all objects from the store, and keeps those that match on attributes that the caller may read.
-async fn filter_here<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
+async fn filter_locally<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: &S3Request,
     bucket: &BucketInfo,
     mut search: Search,
     filter: &Filter,
@@ -114,11 +117,11 @@ async fn filter_here<S: ObjectStore>(
     );
     let mut objects = Vec::new();
     loop {
-        let page = door.store.search(bucket, search.clone()).await?;
+        let page = server.store.search(bucket, search.clone()).await?;
         let mut candidates = page.objects.into_iter();
         while let Some(object) = candidates.next() {
             let next = Some(object.next_position());
-            if matches_readable(call, bucket, filter, &object) {
+            if matches_readable(request, bucket, filter, &object) {
                 objects.push(object);
             }
             if candidates.len() > 0 && (objects.len() == limit || now() >= deadline) {
@@ -134,10 +137,13 @@ async fn filter_here<S: ObjectStore>(
     }
 }
 
-fn matches_readable(call: &Call, bucket: &BucketInfo, filter: &Filter, object: &FoundObject) -> bool {
+fn matches_readable(request: &S3Request, bucket: &BucketInfo, filter: &Filter, object: &FoundObject) -> bool {
     // Each object gets its own evaluation budget, as it would in a request for that object.
-    let (gate, info) = (Gate::again(call, bucket), subject(object.metadata.clone()));
-    let may_read = |group| filter.uses(group) && gate.may_read(action(group), &object.listed.key, &info);
+    let (authorizer, info) = (
+        Authorizer::for_authorized(request, bucket),
+        subject(object.metadata.clone()),
+    );
+    let may_read = |group| filter.uses(group) && authorizer.may_read(action(group), &object.listed.key, &info);
     let [metadata, tags] = GROUPS.map(may_read);
     filter.matches_visible(object, &|group| match group {
         Protected::Metadata => metadata,
@@ -146,15 +152,15 @@ fn matches_readable(call: &Call, bucket: &BucketInfo, filter: &Filter, object: &
 }
 
 /// Whether the caller may read these attributes of every object under `prefix`, whatever its tags and ACL.
-fn may_read_all(call: &Call, bucket: &BucketInfo, group: Protected, prefix: &str) -> bool {
-    let gate = Gate::again(call, bucket);
-    let has_grant = access(&call.caller, bucket).allows(Action::Read);
+fn may_read_all(request: &S3Request, bucket: &BucketInfo, group: Protected, prefix: &str) -> bool {
+    let authorizer = Authorizer::for_authorized(request, bucket);
+    let has_grant = access(&request.caller, bucket).allows(Action::Read);
     let start = format!("{}/{prefix}", bucket.name);
-    let policy = gate.rules().known_policy();
-    let is_uniform = policy.is_none_or(|policy| policy.is_uniform(&call.caller, action(group), &start, has_grant));
+    let policy = authorizer.rules().known_policy();
+    let is_uniform = policy.is_none_or(|policy| policy.is_uniform(&request.caller, action(group), &start, has_grant));
     // An ACL can only add permissions, so an object without one stands for all.
     let sample = ObjectKey::parse(format!("{prefix}a"));
-    is_uniform && sample.is_ok_and(|key| gate.may_read(action(group), &key, &subject(Metadata::default())))
+    is_uniform && sample.is_ok_and(|key| authorizer.may_read(action(group), &key, &subject(Metadata::default())))
 }
 
 fn action(group: Protected) -> &'static str {
@@ -187,8 +193,8 @@ async fn token_key<S: ObjectStore>(store: &S, bucket: &BucketInfo) -> Result<Att
     ))
 }
 
-fn open_token(key: &AttributeKey, token: &str) -> Result<String, Fault> {
+fn open_token(key: &AttributeKey, token: &str) -> Result<String, S3Error> {
     let position = key.open(&[], token).and_then(|bytes| String::from_utf8(bytes).ok());
     let message = "The continuation token does not belong to a search of this bucket.";
-    position.ok_or_else(|| Fault::argument("continuation-token", token, message))
+    position.ok_or_else(|| S3Error::argument("continuation-token", token, message))
 }

@@ -1,7 +1,7 @@
 //! The body of CompleteMultipartUpload.
 
 use crate::checksum::{Algorithm, Checksum};
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{group, integer, token};
 use crate::http::xml::{self, Element, Schema};
 use crate::object::Etag;
@@ -26,18 +26,18 @@ const PART: [Schema; 4 + Algorithm::ALL.len()] = {
     children
 };
 
-/// The parts that a document lists.
-pub(crate) fn named_parts(document: &[u8]) -> Result<Vec<NamedPart>, Fault> {
+/// Parses the list of parts.
+pub(crate) fn parse_parts(document: &[u8]) -> Result<Vec<NamedPart>, S3Error> {
     xml::read(document, &COMPLETION)?
         .children("Part")
-        .map(named_part)
+        .map(parse_part)
         .collect()
 }
 
-fn named_part(part: &Element) -> Result<NamedPart, Fault> {
+fn parse_part(part: &Element) -> Result<NamedPart, S3Error> {
     let number = part.integer("PartNumber").and_then(|number| u16::try_from(number).ok());
     let number = number.ok_or(Code::MalformedXML)?;
-    let invalid = |message: String| Fault::with(Code::InvalidPart, message).field("PartNumber", number.to_string());
+    let invalid = |message: String| S3Error::with(Code::InvalidPart, message).field("PartNumber", number.to_string());
     let mut checksums = Algorithm::ALL
         .into_iter()
         .filter_map(|algorithm| Some((algorithm, part.text(algorithm.element())?)));
@@ -75,35 +75,35 @@ mod tests {
         )
     }
 
-    fn refusal(parts: &str) -> Option<Code> {
-        named_parts(document(parts).as_bytes()).err().map(|fault| fault.code)
+    fn error_code(parts: &str) -> Option<Code> {
+        parse_parts(document(parts).as_bytes()).err().map(|error| error.code)
     }
 
-    /// A number, an entity tag, and with it perhaps a kind of checksum and what it is of.
-    type Chosen = (u16, [u8; 16], Option<(u8, Vec<u8>)>);
+    /// A part number, an MD5, and optionally a checksum algorithm with the bytes to checksum.
+    type PartInput = (u16, [u8; 16], Option<(u8, Vec<u8>)>);
 
     proptest! {
         #[test]
-        fn the_parts_that_a_client_names_are_read_as_it_wrote_them(
+        fn part_list_round_trips_through_xml(
             parts in vec((1..=PART_NUMBER_MAX, any::<[u8; 16]>(), any::<Option<(u8, Vec<u8>)>>()), 1..20),
         ) {
-            let named = |(number, md5, sum): &Chosen| NamedPart {
+            let named = |(number, md5, checksum): &PartInput| NamedPart {
                 number: *number,
                 etag: Etag::parse(&hex(md5)),
-                checksum: sum.as_ref().map(|(kind, bytes)| {
+                checksum: checksum.as_ref().map(|(kind, bytes)| {
                     Checksum::of(Algorithm::ALL[usize::from(*kind) % Algorithm::ALL.len()], bytes)
                 }),
             };
             let parts: Vec<NamedPart> = parts.iter().map(named).collect();
             let written = |part: &NamedPart| {
-                let sum = part.checksum.map_or(String::new(), |sum| {
-                    let element = sum.algorithm().element();
-                    format!("<{element}>{}</{element}>", sum.to_base64())
+                let checksum = part.checksum.map_or(String::new(), |checksum| {
+                    let element = checksum.algorithm().element();
+                    format!("<{element}>{}</{element}>", checksum.to_base64())
                 });
-                format!("<Part><ETag>{}</ETag>{sum}<PartNumber>{}</PartNumber></Part>", part.etag, part.number)
+                format!("<Part><ETag>{}</ETag>{checksum}<PartNumber>{}</PartNumber></Part>", part.etag, part.number)
             };
             let text = document(&parts.iter().map(written).collect::<String>());
-            prop_assert_eq!(named_parts(text.as_bytes()).ok(), Some(parts));
+            prop_assert_eq!(parse_parts(text.as_bytes()).ok(), Some(parts));
         }
     }
 
@@ -112,12 +112,12 @@ mod tests {
         let text = document(
             "\n  <Part>\n    <PartNumber> 1\n</PartNumber>\n    <Size>1</Size><LastModified/>\n    <ETag>\n\"a\" </ETag>\n  </Part>\n",
         );
-        let parts = named_parts(text.as_bytes()).unwrap();
+        let parts = parse_parts(text.as_bytes()).unwrap();
         assert_eq!((parts[0].number, parts[0].etag.as_str()), (1, "a"));
     }
 
     #[test]
-    fn wrong_parts_are_refused() {
+    fn invalid_parts_are_rejected() {
         let etag = "<ETag>a</ETag>";
         let malformed = [
             String::new(),
@@ -132,15 +132,15 @@ mod tests {
             format!("<Part>{}", "<a>".repeat(100_000)),
         ];
         for parts in malformed {
-            assert_eq!(refusal(&parts), Some(Code::MalformedXML), "{parts:.80}");
+            assert_eq!(error_code(&parts), Some(Code::MalformedXML), "{parts:.80}");
         }
-        let sums = [
+        let checksums = [
             "<ChecksumCRC32>AAA=</ChecksumCRC32>",
             "<ChecksumCRC32>AAAAAA==</ChecksumCRC32><ChecksumMD5>1B2M2Y8AsgTpgAmY7PhCfg==</ChecksumMD5>",
         ];
-        for sum in sums {
-            let part = format!("<Part>{etag}<PartNumber>1</PartNumber>{sum}</Part>");
-            assert_eq!(refusal(&part), Some(Code::InvalidPart), "{sum}");
+        for checksum in checksums {
+            let part = format!("<Part>{etag}<PartNumber>1</PartNumber>{checksum}</Part>");
+            assert_eq!(error_code(&part), Some(Code::InvalidPart), "{checksum}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Uploads in parts: create, store a part, complete, abort.
+//! CreateMultipartUpload, UploadPart, CompleteMultipartUpload and AbortMultipartUpload.
 
 pub(crate) mod completion;
 pub(crate) mod uploads;
@@ -8,45 +8,45 @@ use hyper::header::{ETAG, HeaderName};
 
 use super::response::{with_new_version, write_object_checksum};
 use super::settings::encryption::{self, with_encryption};
-use super::settings::lifecycle::with_end;
+use super::settings::lifecycle::with_expiration;
 use super::{acl, content_addressing, lock, metadata};
 use crate::bucket::Action;
 use crate::checksum::{Algorithm, ChecksumKind, without_parts};
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::xml::Writer;
 use crate::http::{headers, uri};
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::s3::upload_context::UploadContext;
 use crate::store::multipart::{Completion, PART_NUMBER_MAX};
 use crate::store::scan::UploadId;
 use crate::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
-use completion::named_parts;
+use completion::parse_parts;
 
-pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (key, origin) = (call.object()?, call.origin()?);
-    content_addressing::check_multipart(&call.scene.settings())?;
-    let checksum = agreement(&call)?;
+pub(crate) async fn create<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (key, origin) = (request.object_key()?, request.origin()?);
+    content_addressing::check_multipart(&request.context.settings())?;
+    let checksum = requested_checksum(&request)?;
     let mut new = NewUpload {
-        metadata: metadata::parse(&call.headers)?,
+        metadata: metadata::parse(&request.headers)?,
         checksum,
     };
-    acl::own(&call, &bucket, &mut new.metadata)?;
-    lock::apply_headers(door, &call, &bucket, &mut new.metadata).await?;
-    encryption::seal(door, &call, &bucket, &mut new.metadata).await?;
-    UploadContext::record(&call.headers, &mut new.metadata);
+    acl::record_owner(&request, &bucket, &mut new.metadata)?;
+    lock::apply_headers(server, &request, &bucket, &mut new.metadata).await?;
+    encryption::seal(server, &request, &bucket, &mut new.metadata).await?;
+    UploadContext::record(&request.headers, &mut new.metadata);
     let metadata = new.metadata.clone();
-    let upload = door.store.create_upload(&origin, &bucket, &key, new).await?;
+    let upload = server.store.create_upload(&origin, &bucket, &key, new).await?;
     let mut writer = Writer::new("InitiateMultipartUploadResult");
     writer
         .text("Bucket", bucket.name.as_str())
         .text("Key", key.as_str())
         .text("UploadId", &upload.0);
-    let answer = with_encryption(Answer::xml(writer.finish()), &metadata);
+    let response = with_encryption(S3Response::xml(writer.finish()), &metadata);
     let name = HeaderName::from_static;
-    Ok(answer
+    Ok(response
         .opt_header(
             name("x-amz-checksum-algorithm"),
             checksum.map(|(algorithm, _)| algorithm.name()),
@@ -54,18 +54,18 @@ pub(crate) async fn create<S: ObjectStore>(door: &Door<S>, call: Call) -> Result
         .opt_header(name("x-amz-checksum-type"), checksum.map(|(_, kind)| kind.name())))
 }
 
-/// The checksum that the parts will carry.
-fn agreement(call: &Call) -> Result<Option<(Algorithm, ChecksumKind)>, Fault> {
-    let algorithm = headers::algorithm(&call.headers, "x-amz-checksum-algorithm")?;
-    let wrong = |text: String| Fault::with(Code::InvalidRequest, text);
-    match (algorithm, headers::checksum_kind(&call.headers)?) {
+/// The checksum algorithm and type that the request selects for the upload.
+fn requested_checksum(request: &S3Request) -> Result<Option<(Algorithm, ChecksumKind)>, S3Error> {
+    let algorithm = headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?;
+    let invalid = |text: String| S3Error::with(Code::InvalidRequest, text);
+    match (algorithm, headers::checksum_kind(&request.headers)?) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(wrong(
+        (None, Some(_)) => Err(invalid(
             "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.".to_owned(),
         )),
         (Some(algorithm), kind) => {
             let kind = kind.unwrap_or(algorithm.default_kind());
-            let refusal = format!(
+            let message = format!(
                 "The {} checksum type cannot be used with the {} checksum algorithm.",
                 kind.name(),
                 algorithm.name().to_lowercase()
@@ -73,77 +73,80 @@ fn agreement(call: &Call) -> Result<Option<(Algorithm, ChecksumKind)>, Fault> {
             if algorithm.offers(kind) {
                 Ok(Some((algorithm, kind)))
             } else {
-                Err(wrong(refusal))
+                Err(invalid(message))
             }
         }
     }
 }
 
 /// The part that a request names.
-pub(crate) fn target(call: &Call) -> Result<PartTarget, Fault> {
-    let text = call.query.get("partNumber").unwrap_or_default();
+pub(crate) fn target(request: &S3Request) -> Result<PartTarget, S3Error> {
+    let text = request.query.get("partNumber").unwrap_or_default();
     let message = format!("Part number must be an integer between 1 and {PART_NUMBER_MAX}, inclusive");
     let number = text
         .parse::<u16>()
         .ok()
         .filter(|number| (1..=PART_NUMBER_MAX).contains(number));
-    let number = number.ok_or_else(|| Fault::argument("partNumber", text, message))?;
+    let number = number.ok_or_else(|| S3Error::argument("partNumber", text, message))?;
     Ok(PartTarget {
-        key: call.object()?,
-        upload: upload_id(call),
+        key: request.object_key()?,
+        upload: upload_id(request),
         number,
     })
 }
 
-pub(crate) fn upload_id(call: &Call) -> UploadId {
-    UploadId(call.query.get("uploadId").unwrap_or_default().to_owned())
+pub(crate) fn upload_id(request: &S3Request) -> UploadId {
+    UploadId(request.query.get("uploadId").unwrap_or_default().to_owned())
 }
 
-pub(crate) async fn part<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (origin, target) = (call.origin()?, target(&call)?);
-    let customer_key = encryption::customer_key(door, &call, "")?;
-    let body = call.body.measured(&call.headers)?.with_customer_key(customer_key);
-    let part = door.store.put_part(&origin, &bucket, &target, body).await?;
-    let answer = Answer::empty(StatusCode::OK).header(ETAG, part.etag.to_string());
-    let answer = encryption::of_part(answer, &part);
+pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (origin, target) = (request.origin()?, target(&request)?);
+    let customer_key = encryption::customer_key(server, &request, "")?;
+    let body = request.body.sized(&request.headers)?.with_customer_key(customer_key);
+    let part = server.store.put_part(&origin, &bucket, &target, body).await?;
+    let response = S3Response::empty(StatusCode::OK).header(ETAG, part.etag.to_string());
+    let response = encryption::with_part_encryption(response, &part);
     Ok(match part.checksums.first() {
-        Some(sum) => answer.header(HeaderName::from_static(sum.algorithm().header()), sum.to_base64()),
-        None => answer,
+        Some(sum) => response.header(HeaderName::from_static(sum.algorithm().header()), sum.to_base64()),
+        None => response,
     })
 }
 
-pub(crate) async fn complete<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    let (key, origin, upload) = (call.object()?, call.origin()?, upload_id(&call));
-    let condition = headers::write_condition(&call.headers)?;
-    let whole = whole_checksum(&call)?;
-    let kind = headers::checksum_kind(&call.headers)?;
-    let size = announced_size(&call)?;
-    let customer_key = encryption::customer_key(door, &call, "")?;
+pub(crate) async fn complete<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Write).await?;
+    let (key, origin, upload) = (request.object_key()?, request.origin()?, upload_id(&request));
+    let condition = headers::write_condition(&request.headers)?;
+    let checksum = object_checksum(&request)?;
+    let kind = headers::checksum_kind(&request.headers)?;
+    let size = declared_size(&request)?;
+    let customer_key = encryption::customer_key(server, &request, "")?;
     // The checksum headers are about the object, not about the document.
-    let mut of_document = call.headers.clone();
+    let mut of_document = request.headers.clone();
     for algorithm in Algorithm::ALL {
         of_document.remove(algorithm.header());
     }
-    let document = call.body.document(&of_document, door.config.xml_max_bytes).await?;
-    let parts = named_parts(&document)?;
+    let document = request.body.document(&of_document, server.config.xml_max_bytes).await?;
+    let parts = parse_parts(&document)?;
     let completion = Completion {
         parts,
-        checksum: whole,
+        checksum,
         kind,
         size,
         customer_md5: customer_key.as_ref().map(|key| key.md5().to_owned()),
     };
-    let request = CompleteUpload {
+    let complete_upload = CompleteUpload {
         upload,
         completion,
         condition,
         customer_key,
     };
-    let info = door
+    let info = server
         .store
-        .complete_upload_with_key(&origin, &bucket, &key, request)
+        .complete_upload_with_key(&origin, &bucket, &key, complete_upload)
         .await?;
     let location = format!("/{}/{}", bucket.name, uri::encode(key.as_str().as_bytes(), b"/"));
     let mut writer = Writer::new("CompleteMultipartUploadResult");
@@ -154,42 +157,53 @@ pub(crate) async fn complete<S: ObjectStore>(door: &Door<S>, call: Call) -> Resu
         .text("Key", key.as_str())
         .text("Location", location);
     write_object_checksum(&mut writer, &info);
-    let answer = Answer::xml(writer.finish());
-    let answer = with_end(with_new_version(answer, &info), &call.scene.settings(), &key, &info);
-    Ok(with_encryption(answer, &info.metadata))
+    let response = S3Response::xml(writer.finish());
+    let response = with_expiration(
+        with_new_version(response, &info),
+        &request.context.settings(),
+        &key,
+        &info,
+    );
+    Ok(with_encryption(response, &info.metadata))
 }
 
-/// The checksum of the whole object; one over parts may end in `-` and their number.
-fn whole_checksum(call: &Call) -> Result<Option<crate::checksum::Checksum>, Fault> {
-    let mut plain = call.headers.clone();
+/// The expected checksum of the complete object. A composite checksum may end in `-` and the number of parts.
+fn object_checksum(request: &S3Request) -> Result<Option<crate::checksum::Checksum>, S3Error> {
+    let mut plain = request.headers.clone();
     for algorithm in Algorithm::ALL {
-        let Some(text) = headers::text(&call.headers, algorithm.header())? else {
+        let Some(text) = headers::text(&request.headers, algorithm.header())? else {
             continue;
         };
-        let wrong = || Fault::argument(algorithm.header(), text, "The checksum is not valid Base64.");
-        plain.insert(algorithm.header(), without_parts(text).parse().map_err(|_| wrong())?);
+        let invalid = || S3Error::argument(algorithm.header(), text, "The checksum is not valid Base64.");
+        plain.insert(algorithm.header(), without_parts(text).parse().map_err(|_| invalid())?);
     }
     headers::checksum(&plain)
 }
 
-fn announced_size(call: &Call) -> Result<Option<u64>, Fault> {
-    let Some(text) = headers::text(&call.headers, "x-amz-mp-object-size")? else {
+fn declared_size(request: &S3Request) -> Result<Option<u64>, S3Error> {
+    let Some(text) = headers::text(&request.headers, "x-amz-mp-object-size")? else {
         return Ok(None);
     };
-    let wrong = || {
-        Fault::argument(
+    let invalid = || {
+        S3Error::argument(
             "x-amz-mp-object-size",
             text,
             "The object size must be a non-negative integer.",
         )
     };
-    text.parse().map(Some).map_err(|_| wrong())
+    text.parse().map(Some).map_err(|_| invalid())
 }
 
-pub(crate) async fn abort<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Write).await?;
-    door.store
-        .abort_upload(&call.origin()?, &bucket, &call.object()?, &upload_id(&call))
+pub(crate) async fn abort<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Write).await?;
+    server
+        .store
+        .abort_upload(
+            &request.origin()?,
+            &bucket,
+            &request.object_key()?,
+            &upload_id(&request),
+        )
         .await?;
-    Ok(Answer::empty(StatusCode::NO_CONTENT))
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }

@@ -4,106 +4,109 @@ use std::ops::Bound;
 
 use super::upload_id;
 use crate::bucket::{AccessKey, Action, BucketInfo, EVERYONE};
-use crate::http::answer::Answer;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
+use crate::http::response::S3Response;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::ops::list::{coding, limit, write_common_prefixes};
-use crate::s3::ops::response::{Coding, write_checksum_kind, write_identity, write_part_checksum};
+use crate::s3::ops::list::{encoding, limit, write_common_prefixes};
+use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity, write_part_checksum};
 use crate::s3::ops::settings::encryption::customer_key;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::listing::{Entry, Query, list_uploads};
 use crate::store::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::store::scan::{UploadBound, UploadId, UploadInfo};
 use crate::store::{ObjectStore, Rest};
 
-pub(crate) async fn list<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Read).await?;
-    let coding = coding(&call.query)?;
+pub(crate) async fn list<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Read).await?;
+    let encoding = encoding(&request.query)?;
     let query = Query {
-        prefix: call.query.get("prefix").unwrap_or_default().to_owned(),
-        delimiter: call.query.text("delimiter").map(str::to_owned),
-        from: beginning(&call),
-        limit: limit(&call.query, "max-uploads")?,
+        prefix: request.query.get("prefix").unwrap_or_default().to_owned(),
+        delimiter: request.query.text("delimiter").map(str::to_owned),
+        from: start_bound(&request),
+        limit: limit(&request.query, "max-uploads")?,
     };
     let max_uploads = query.limit;
-    let listing = list_uploads(&door.store, &bucket, query).await?;
+    let listing = list_uploads(&server.store, &bucket, query).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
-    let parameter = |name| call.query.get(name).unwrap_or_default();
+    let parameter = |name| request.query.get(name).unwrap_or_default();
     let mut writer = Writer::new("ListMultipartUploadsResult");
     writer.text("Bucket", bucket.name.as_str());
-    write_common_prefixes(&mut writer, &listing.entries, coding);
+    write_common_prefixes(&mut writer, &listing.entries, encoding);
     writer
-        .optional("Delimiter", call.query.text("delimiter").map(|text| coding.apply(text)))
-        .optional("EncodingType", coding.name())
+        .optional(
+            "Delimiter",
+            request.query.text("delimiter").map(|text| encoding.apply(text)),
+        )
+        .optional("EncodingType", encoding.name())
         .value("IsTruncated", listing.truncated)
-        .text("KeyMarker", coding.apply(parameter("key-marker")))
+        .text("KeyMarker", encoding.apply(parameter("key-marker")))
         .value("MaxUploads", max_uploads)
-        .optional("NextKeyMarker", next.map(|entry| coding.apply(entry.name())))
+        .optional("NextKeyMarker", next.map(|entry| encoding.apply(entry.name())))
         .optional(
             "NextUploadIdMarker",
             next.and_then(Entry::item).map(|upload| &upload.id.0),
         )
-        .text("Prefix", coding.apply(parameter("prefix")))
+        .text("Prefix", encoding.apply(parameter("prefix")))
         .text("UploadIdMarker", parameter("upload-id-marker"));
     for upload in listing.entries.iter().filter_map(Entry::item) {
-        writer.group("Upload", |writer| write_upload(writer, upload, coding, &bucket));
+        writer.group("Upload", |writer| write_upload(writer, upload, encoding, &bucket));
     }
-    Ok(Answer::xml(writer.finish()))
+    Ok(S3Response::xml(writer.finish()))
 }
 
-/// After an upload of the marked key, or after the key altogether.
-fn beginning(call: &Call) -> UploadBound {
-    match (call.query.text("key-marker"), call.query.text("upload-id-marker")) {
+/// The start of the page: after the marked upload, or else after all uploads of the marked key.
+fn start_bound(request: &S3Request) -> UploadBound {
+    match (request.query.text("key-marker"), request.query.text("upload-id-marker")) {
         (None, _) => UploadBound::Key(Bound::Unbounded),
         (Some(key), None) => UploadBound::Key(Bound::Excluded(key.to_owned())),
         (Some(key), Some(upload)) => UploadBound::After(key.to_owned(), UploadId(upload.to_owned())),
     }
 }
 
-/// Who started an upload, and who will own its object.
-fn people<'u>(upload: &'u UploadInfo, bucket: &'u BucketInfo) -> (&'u str, &'u str) {
+/// The initiator of an upload, and the future owner of its object.
+fn initiator_and_owner<'u>(upload: &'u UploadInfo, bucket: &'u BucketInfo) -> (&'u str, &'u str) {
     let owner = upload.owner.as_ref().unwrap_or(&bucket.owner).as_str();
     let initiator = upload.initiator.as_ref().map(AccessKey::as_str);
     (initiator.filter(|key| *key != EVERYONE).unwrap_or(owner), owner)
 }
 
-fn write_upload(writer: &mut Writer, upload: &UploadInfo, coding: Coding, bucket: &BucketInfo) {
-    let (initiator, owner) = people(upload, bucket);
+fn write_upload(writer: &mut Writer, upload: &UploadInfo, encoding: KeyEncoding, bucket: &BucketInfo) {
+    let (initiator, owner) = initiator_and_owner(upload, bucket);
     write_checksum_kind(writer, upload.checksum);
     writer.time("Initiated", upload.initiated);
     write_identity(writer, "Initiator", initiator);
-    writer.text("Key", coding.apply(upload.key.as_str()));
+    writer.text("Key", encoding.apply(upload.key.as_str()));
     write_identity(writer, "Owner", owner);
     writer
         .text("StorageClass", upload.storage_class.as_deref().unwrap_or(STANDARD))
         .text("UploadId", &upload.id.0);
 }
 
-pub(crate) async fn parts<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Read).await?;
-    let (key, upload, coding) = (call.object()?, upload_id(&call), coding(&call.query)?);
-    let max_parts = limit(&call.query, "max-parts")?;
-    let marker = call
+pub(crate) async fn parts<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Read).await?;
+    let (key, upload, encoding) = (request.object_key()?, upload_id(&request), encoding(&request.query)?);
+    let max_parts = limit(&request.query, "max-parts")?;
+    let marker = request
         .query
         .number("part-number-marker", i32::MAX.unsigned_abs())?
         .unwrap_or(0);
     let after = u16::try_from(marker).unwrap_or(PART_NUMBER_MAX);
-    let customer_key = customer_key(door, &call, "")?;
-    let page = door
+    let customer_key = customer_key(server, &request, "")?;
+    let page = server
         .store
         .list_parts_with_key(&bucket, &key, &upload, after, max_parts, customer_key.as_ref())
         .await?;
     let truncated = page.rest == Rest::More;
-    let (initiator, owner) = people(&page.upload, &bucket);
+    let (initiator, owner) = initiator_and_owner(&page.upload, &bucket);
     let mut writer = Writer::new("ListPartsResult");
     writer.text("Bucket", bucket.name.as_str());
     write_checksum_kind(&mut writer, page.upload.checksum);
     write_identity(&mut writer, "Initiator", initiator);
     writer
         .value("IsTruncated", truncated)
-        .text("Key", coding.apply(key.as_str()))
+        .text("Key", encoding.apply(key.as_str()))
         .value("MaxParts", max_parts);
     if let Some(last) = page.parts.last().filter(|_| truncated) {
         writer.value("NextPartNumberMarker", last.number);
@@ -116,7 +119,7 @@ pub(crate) async fn parts<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<
     for part in &page.parts {
         writer.group("Part", |writer| write_part(writer, part, &page.upload));
     }
-    Ok(Answer::xml(writer.finish()))
+    Ok(S3Response::xml(writer.finish()))
 }
 
 fn write_part(writer: &mut Writer, part: &PartInfo, upload: &UploadInfo) {

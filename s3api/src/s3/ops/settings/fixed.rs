@@ -1,35 +1,36 @@
-//! Questions about what cannot be set here: they are answered truthfully, as many clients ask before they start.
+//! Reads of bucket settings that are not supported. They report the feature as disabled or absent instead of failing,
+//! because many clients query them at startup.
 
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::xml::document;
 use crate::routing::operation::Operation;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
 use crate::s3::ops::action;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
-/// Answers for a bucket that exists.
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+/// Authorises the request, and returns the constant response of its operation.
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    call.bucket(door, action(operation)).await?;
-    fixed(operation.name).map(Answer::xml)
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    request.authorize(server, action(operation)).await?;
+    constant_document(operation.name).map(S3Response::xml)
 }
 
-/// The answer of each operation.
-fn fixed(operation: &str) -> Result<String, Fault> {
+/// The constant document or error of an operation.
+fn constant_document(operation: &str) -> Result<String, S3Error> {
     let (root, content) = match operation {
         "GetBucketAbac" => ("AbacStatus", "<Status>Disabled</Status>".to_owned()),
         "GetBucketAccelerateConfiguration" => ("AccelerateConfiguration", String::new()),
         "GetBucketLogging" => ("BucketLoggingStatus", String::new()),
         "GetBucketRequestPayment" => ("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>".to_owned()),
-        "ListBucketAnalyticsConfigurations" => ("ListBucketAnalyticsConfigurationsResult", whole()),
-        "ListBucketIntelligentTieringConfigurations" => ("ListIntelligentTieringConfigurationsResult", whole()),
-        "ListBucketInventoryConfigurations" => ("ListInventoryConfigurationsResult", whole()),
-        "ListBucketMetricsConfigurations" => ("ListMetricsConfigurationsResult", whole()),
+        "ListBucketAnalyticsConfigurations" => ("ListBucketAnalyticsConfigurationsResult", empty_listing()),
+        "ListBucketIntelligentTieringConfigurations" => ("ListIntelligentTieringConfigurationsResult", empty_listing()),
+        "ListBucketInventoryConfigurations" => ("ListInventoryConfigurationsResult", empty_listing()),
+        "ListBucketMetricsConfigurations" => ("ListMetricsConfigurationsResult", empty_listing()),
         "GetObjectTagging" => ("Tagging", "<TagSet></TagSet>".to_owned()),
         "GetBucketCors" => return Err(Code::NoSuchCORSConfiguration.into()),
         "GetBucketLifecycleConfiguration" => return Err(Code::NoSuchLifecycleConfiguration.into()),
@@ -45,13 +46,13 @@ fn fixed(operation: &str) -> Result<String, Fault> {
         | "DeleteBucketIntelligentTieringConfiguration"
         | "DeleteBucketInventoryConfiguration"
         | "DeleteBucketMetricsConfiguration" => return Err(Code::NoSuchConfiguration.into()),
-        other => return Err(Fault::not_implemented(other)),
+        other => return Err(S3Error::not_implemented(other)),
     };
     Ok(document(root, &content))
 }
 
-/// The end of a list without entries.
-fn whole() -> String {
+/// The content of an empty listing.
+fn empty_listing() -> String {
     "<IsTruncated>false</IsTruncated>".to_owned()
 }
 
@@ -62,9 +63,9 @@ mod tests {
     use crate::routing::table::TABLE;
 
     #[test]
-    fn every_fixed_operation_has_its_answer() {
+    fn every_fixed_operation_has_a_response() {
         for row in TABLE.iter().filter(|row| row.support == Support::Fixed) {
-            let code = fixed(row.name).err().map(|fault| fault.code);
+            let code = constant_document(row.name).err().map(|error| error.code);
             assert_ne!(code, Some(Code::NotImplemented), "{}", row.name);
         }
     }

@@ -3,16 +3,16 @@
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::uri::encode;
 use crate::http::{clock, headers};
 use crate::object::{ObjectInfo, ObjectKey};
 use crate::routing::headers::TRANSITION_SIZE;
 use crate::routing::operation::Operation;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
 use crate::s3::ops::action;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::lifecycle::{self, DAY_MS, Lifecycle, MinimumSize, Subject};
 use crate::settings::{Setting, Settings, SettingsChange};
 use crate::store::ObjectStore;
@@ -20,49 +20,61 @@ use crate::tags::Tags;
 
 const EXPIRATION: &str = "x-amz-expiration";
 
-/// The same answer with the day on which the object ends, if a rule of the bucket lets it.
-pub(crate) fn with_end(answer: Answer, settings: &Settings, key: &ObjectKey, info: &ObjectInfo) -> Answer {
-    let end = |rules: &Lifecycle| {
+/// Adds `x-amz-expiration` if a lifecycle rule of the bucket will expire the object.
+pub(crate) fn with_expiration(
+    response: S3Response,
+    settings: &Settings,
+    key: &ObjectKey,
+    info: &ObjectInfo,
+) -> S3Response {
+    let expiration = |rules: &Lifecycle| {
         let subject = Subject::Object {
             key: key.as_str(),
             size: info.size,
             modified: info.modified,
             tags: &Tags::of(&info.metadata),
         };
-        let (end, rule) = rules.end(subject, DAY_MS)?;
+        let (expiration, rule) = rules.end(subject, DAY_MS)?;
         let id = encode(rule.id.as_bytes(), b"");
-        Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", clock::http(end)))
+        Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", clock::http(expiration)))
     };
-    answer.opt_header(HeaderName::from_static(EXPIRATION), settings.lifecycle().and_then(end))
+    response.opt_header(
+        HeaderName::from_static(EXPIRATION),
+        settings.lifecycle().and_then(expiration),
+    )
 }
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
-    let with_size =
-        |answer: Answer, size: MinimumSize| answer.header(HeaderName::from_static(TRANSITION_SIZE), size.name());
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, action(operation)).await?;
+    let with_size = |response: S3Response, size: MinimumSize| {
+        response.header(HeaderName::from_static(TRANSITION_SIZE), size.name())
+    };
     if operation.method == "GET" {
-        let settings = door.store.settings(&bucket).await?;
+        let settings = server.store.settings(&bucket).await?;
         let text = settings
             .get(Setting::Lifecycle)
             .ok_or(Code::NoSuchLifecycleConfiguration)?;
         let (document, size) = MinimumSize::split(text);
-        return Ok(with_size(Answer::xml(document.to_owned()), size));
+        return Ok(with_size(S3Response::xml(document.to_owned()), size));
     }
-    let origin = call.origin()?;
-    let (document, answer) = if operation.method == "DELETE" {
-        (None, Answer::empty(StatusCode::NO_CONTENT))
+    let origin = request.origin()?;
+    let (document, response) = if operation.method == "DELETE" {
+        (None, S3Response::empty(StatusCode::NO_CONTENT))
     } else {
-        let size = headers::text(&call.headers, TRANSITION_SIZE)?.map(MinimumSize::parse);
+        let size = headers::text(&request.headers, TRANSITION_SIZE)?.map(MinimumSize::parse);
         let size = size.transpose()?.unwrap_or_default();
-        let document = call.body.document(&call.headers, door.config.xml_max_bytes).await?;
-        let kept = size.append_to(lifecycle::accept(&document)?);
-        (Some(kept), with_size(Answer::empty(StatusCode::OK), size))
+        let document = request
+            .body
+            .document(&request.headers, server.config.xml_max_bytes)
+            .await?;
+        let stored = size.append_to(lifecycle::accept(&document)?);
+        (Some(stored), with_size(S3Response::empty(StatusCode::OK), size))
     };
     let change = SettingsChange::from([(Setting::Lifecycle, document)]);
-    door.store.change_settings(&origin, &bucket, change).await?;
-    Ok(answer)
+    server.store.change_settings(&origin, &bucket, change).await?;
+    Ok(response)
 }

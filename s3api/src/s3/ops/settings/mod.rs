@@ -1,10 +1,10 @@
-//! Settings of buckets, those included that cannot be changed here.
+//! The operations on bucket settings, including settings that are not supported.
 
-pub(crate) mod as_is;
 pub(crate) mod cors;
 pub(crate) mod encryption;
 pub(crate) mod fixed;
 pub(crate) mod lifecycle;
+pub(crate) mod no_op;
 pub(crate) mod notification;
 pub(crate) mod ownership;
 pub(crate) mod policy;

@@ -1,38 +1,47 @@
-//! Who is told of changes in a bucket.
+//! The event notification configuration of a bucket.
 
 use hyper::StatusCode;
 
-use crate::http::answer::Answer;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
+use crate::http::response::S3Response;
 use crate::http::xml::document;
 use crate::routing::operation::Operation;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
 use crate::s3::ops::action;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange, events};
 use crate::store::ObjectStore;
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, action(operation)).await?;
     if operation.method == "GET" {
-        let settings = door.store.settings(&bucket).await?;
-        let kept = settings.get(Setting::Notification).map(str::to_owned);
-        return Ok(Answer::xml(
-            kept.unwrap_or_else(|| document("NotificationConfiguration", "")),
+        let settings = server.store.settings(&bucket).await?;
+        let stored = settings.get(Setting::Notification).map(str::to_owned);
+        return Ok(S3Response::xml(
+            stored.unwrap_or_else(|| document("NotificationConfiguration", "")),
         ));
     }
-    let origin = call.origin()?;
-    let wanted = call.body.document(&call.headers, door.config.xml_max_bytes).await?;
-    let kept = events::accept(&wanted, &door.config.webhooks)?;
-    let is_set = door.store.settings(&bucket).await?.get(Setting::Notification).is_some();
-    // Many clients take away what was never there, also where no settings can be kept yet.
-    if kept.is_some() || is_set {
-        let change = SettingsChange::from([(Setting::Notification, kept)]);
-        door.store.change_settings(&origin, &bucket, change).await?;
+    let origin = request.origin()?;
+    let requested = request
+        .body
+        .document(&request.headers, server.config.xml_max_bytes)
+        .await?;
+    let stored = events::accept(&requested, &server.config.webhooks)?;
+    let is_set = server
+        .store
+        .settings(&bucket)
+        .await?
+        .get(Setting::Notification)
+        .is_some();
+    // Many clients clear a configuration that was never set. That must succeed even if the store cannot save settings
+    // yet.
+    if stored.is_some() || is_set {
+        let change = SettingsChange::from([(Setting::Notification, stored)]);
+        server.store.change_settings(&origin, &bucket, change).await?;
     }
-    Ok(Answer::empty(StatusCode::OK))
+    Ok(S3Response::empty(StatusCode::OK))
 }

@@ -2,15 +2,15 @@
 
 use hyper::StatusCode;
 
-use crate::access::Block;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::access::PublicAccessBlock;
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::xml::schema::{boolean, group};
 use crate::http::xml::{self, Schema, document};
 use crate::routing::operation::Operation;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
 use crate::s3::ops::action;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
@@ -24,30 +24,33 @@ const CONFIGURATION: Schema = group(
     ],
 );
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, action(operation)).await?;
-    let settings = door.store.settings(&bucket).await?;
-    let kept = settings.get(Setting::PublicAccessBlock);
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, action(operation)).await?;
+    let settings = server.store.settings(&bucket).await?;
+    let stored = settings.get(Setting::PublicAccessBlock);
     if operation.method == "GET" {
-        kept.ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
+        stored.ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
         let parts = settings.rules(&bucket).block.parts();
         let parts: String = parts
             .iter()
             .map(|(name, on)| format!("<{name}>{on}</{name}>"))
             .collect();
-        return Ok(Answer::xml(document("PublicAccessBlockConfiguration", &parts)));
+        return Ok(S3Response::xml(document("PublicAccessBlockConfiguration", &parts)));
     }
-    let origin = call.origin()?;
+    let origin = request.origin()?;
     let (text, status) = match operation.method {
         "PUT" => {
-            let document = call.body.document(&call.headers, door.config.xml_max_bytes).await?;
-            let wanted = xml::read(&document, &CONFIGURATION)?;
-            let is_on = |name| wanted.boolean(name) == Some(true);
-            let block = Block {
+            let document = request
+                .body
+                .document(&request.headers, server.config.xml_max_bytes)
+                .await?;
+            let requested = xml::read(&document, &CONFIGURATION)?;
+            let is_on = |name| requested.boolean(name) == Some(true);
+            let block = PublicAccessBlock {
                 block_acls: is_on("BlockPublicAcls"),
                 ignore_acls: is_on("IgnorePublicAcls"),
                 block_policy: is_on("BlockPublicPolicy"),
@@ -57,9 +60,9 @@ pub(crate) async fn answer<S: ObjectStore>(
         }
         _ => (None, StatusCode::NO_CONTENT),
     };
-    if text.as_deref() != kept {
+    if text.as_deref() != stored {
         let change = SettingsChange::from([(Setting::PublicAccessBlock, text)]);
-        door.store.change_settings(&origin, &bucket, change).await?;
+        server.store.change_settings(&origin, &bucket, change).await?;
     }
-    Ok(Answer::empty(status))
+    Ok(S3Response::empty(status))
 }

@@ -5,85 +5,108 @@ use hyper::header::HeaderMap;
 
 use super::policy::with_warning;
 use crate::bucket::Action;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::{headers, xml};
 use crate::routing::headers::LOCK_ENABLED;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::settings::versioning::{ObjectLock, Versioning};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
-pub(crate) async fn get_versioning<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    call.bucket(door, Action::Read).await?;
-    let document = call.scene.settings().versioning().document();
-    Ok(Answer::xml(
+pub(crate) async fn get_versioning<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    request.authorize(server, Action::Read).await?;
+    let document = request.context.settings().versioning().document();
+    Ok(S3Response::xml(
         document.unwrap_or_else(|| xml::document("VersioningConfiguration", "")),
     ))
 }
 
-pub(crate) async fn put_versioning<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Administer).await?;
-    let document = call
+pub(crate) async fn put_versioning<S: ObjectStore>(
+    server: &ServerState<S>,
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Administer).await?;
+    let document = request
         .take_body()
-        .document(&call.headers, door.config.xml_max_bytes)
+        .document(&request.headers, server.config.xml_max_bytes)
         .await?;
-    let answer = Answer::empty(StatusCode::OK);
+    let response = S3Response::empty(StatusCode::OK);
     match Versioning::parse(&document)? {
         Versioning::Unversioned => Err(xml::malformed("VersioningConfiguration", "the Status is missing")),
         // A store without versions already behaves like this.
-        Versioning::Suspended if !door.store.supports_versioning() => Ok(answer),
+        Versioning::Suspended if !server.store.supports_versioning() => Ok(response),
         versioning @ (Versioning::Enabled | Versioning::Suspended) => {
-            require_support(door, "Versioning")?;
+            require_support(server, "Versioning")?;
             let change = SettingsChange::from([(Setting::Versioning, versioning.document())]);
-            door.store
-                .change_settings(&call.origin()?, &bucket, change.clone())
+            server
+                .store
+                .change_settings(&request.origin()?, &bucket, change.clone())
                 .await?;
-            Ok(with_warning(answer, &bucket, &call.scene.settings(), &change))
+            Ok(with_warning(response, &bucket, &request.context.settings(), &change))
         }
     }
 }
 
-pub(crate) async fn get_object_lock<S: ObjectStore>(door: &Door<S>, call: Call) -> Result<Answer, Fault> {
-    call.bucket(door, Action::Read).await?;
-    let lock = call.scene.settings().object_lock();
-    Ok(Answer::xml(
+pub(crate) async fn get_object_lock<S: ObjectStore>(
+    server: &ServerState<S>,
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    request.authorize(server, Action::Read).await?;
+    let lock = request.context.settings().object_lock();
+    Ok(S3Response::xml(
         lock.ok_or(Code::ObjectLockConfigurationNotFoundError)?.document(),
     ))
 }
 
-pub(crate) async fn put_object_lock<S: ObjectStore>(door: &Door<S>, mut call: Call) -> Result<Answer, Fault> {
-    let bucket = call.bucket(door, Action::Administer).await?;
-    require_support(door, "Object Lock")?;
-    let document = call
+pub(crate) async fn put_object_lock<S: ObjectStore>(
+    server: &ServerState<S>,
+    mut request: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = request.authorize(server, Action::Administer).await?;
+    require_support(server, "Object Lock")?;
+    let document = request
         .take_body()
-        .document(&call.headers, door.config.xml_max_bytes)
+        .document(&request.headers, server.config.xml_max_bytes)
         .await?;
     let change = SettingsChange::from([(Setting::ObjectLock, Some(ObjectLock::parse(&document)?.document()))]);
-    door.store.change_settings(&call.origin()?, &bucket, change).await?;
-    Ok(Answer::empty(StatusCode::OK))
+    server
+        .store
+        .change_settings(&request.origin()?, &bucket, change)
+        .await?;
+    Ok(S3Response::empty(StatusCode::OK))
 }
 
 /// The settings of a new bucket that follow from `x-amz-bucket-object-lock-enabled`.
-pub(crate) fn of_new_bucket<S: ObjectStore>(door: &Door<S>, request: &HeaderMap) -> Result<SettingsChange, Fault> {
-    match headers::text(request, LOCK_ENABLED)? {
+pub(crate) fn of_new_bucket<S: ObjectStore>(
+    server: &ServerState<S>,
+    request_headers: &HeaderMap,
+) -> Result<SettingsChange, S3Error> {
+    match headers::text(request_headers, LOCK_ENABLED)? {
         None => Ok(SettingsChange::new()),
         Some(value) if value.eq_ignore_ascii_case("false") => Ok(SettingsChange::new()),
         Some(value) if value.eq_ignore_ascii_case("true") => {
-            require_support(door, "Object Lock")?;
+            require_support(server, "Object Lock")?;
             Ok(SettingsChange::from([
                 (Setting::Versioning, Versioning::Enabled.document()),
                 (Setting::ObjectLock, Some(ObjectLock::default().document())),
             ]))
         }
-        Some(value) => Err(Fault::argument(LOCK_ENABLED, value, "The value must be true or false.")),
+        Some(value) => Err(S3Error::argument(
+            LOCK_ENABLED,
+            value,
+            "The value must be true or false.",
+        )),
     }
 }
 
-fn require_support<S: ObjectStore>(door: &Door<S>, feature: &str) -> Result<(), Fault> {
-    match door.store.supports_versioning() {
+fn require_support<S: ObjectStore>(server: &ServerState<S>, feature: &str) -> Result<(), S3Error> {
+    match server.store.supports_versioning() {
         true => Ok(()),
-        false => Err(Fault::not_implemented(feature)),
+        false => Err(S3Error::not_implemented(feature)),
     }
 }

@@ -1,4 +1,4 @@
-//! What all requests of a front door share.
+//! The state that all requests to an S3 server share.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -6,40 +6,40 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::config::FrontDoorConfig;
-use super::refusals::Refusals;
+use super::config::S3ServerConfig;
+use super::unsupported_log::UnsupportedLog;
 use crate::bucket::{BucketCreation, BucketId, BucketInfo, Caller, Credential, Delegation};
 use crate::error::StoreError;
 use crate::settings::Setting;
 use crate::settings::cors::Rules;
 use crate::store::ObjectStore;
 
-/// What the operations see of the front door.
-pub(crate) struct Door<S> {
+/// The store, the configuration and the caches of a server.
+pub(crate) struct ServerState<S> {
     pub(crate) store: S,
-    pub(crate) config: FrontDoorConfig,
-    /// Makes the request ids of this process differ from those of others.
+    pub(crate) config: S3ServerConfig,
+    /// Makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
-    pub(crate) refusals: Refusals,
-    known_rules: KnownRules,
+    pub(crate) unsupported_log: UnsupportedLog,
+    cors_cache: CorsCache,
 }
 
-impl<S: ObjectStore> Door<S> {
-    pub(crate) fn new(store: S, config: FrontDoorConfig) -> Door<S> {
-        Door {
+impl<S: ObjectStore> ServerState<S> {
+    pub(crate) fn new(store: S, config: S3ServerConfig) -> ServerState<S> {
+        ServerState {
             store,
             config,
             seed: RandomState::new().hash_one("request ids"),
             requests: AtomicU64::new(0),
-            refusals: Refusals::default(),
-            known_rules: KnownRules::default(),
+            unsupported_log: UnsupportedLog::default(),
+            cors_cache: CorsCache::default(),
         }
     }
 
     pub(crate) fn request_id(&self) -> String {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        // An odd factor permutes the numbers, so ids of one process never repeat and do not look alike.
+        // Multiplying by an odd number is a permutation, so IDs look random but never repeat within a process.
         format!(
             "{:016X}",
             self.seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
@@ -68,33 +68,34 @@ impl<S: ObjectStore> Door<S> {
         Ok(delegation.map(|delegation| Caller::Key(delegation.parent)))
     }
 
-    /// The rules of a bucket for pages of other sites, if it has any.
-    pub(crate) async fn page_rules(&self, bucket: &BucketInfo) -> Result<Option<Arc<Rules>>, StoreError> {
+    /// The CORS rules of a bucket, if it has any.
+    pub(crate) async fn cors_rules(&self, bucket: &BucketInfo) -> Result<Option<Arc<Rules>>, StoreError> {
         let settings = self.store.settings(bucket).await?;
         let document = settings.get(Setting::Cors);
-        Ok(document.and_then(|document| self.known_rules.read(bucket.id, document)))
+        Ok(document.and_then(|document| self.cors_cache.get_or_parse(bucket.id, document)))
     }
 }
 
-/// Of how many buckets the rules are remembered.
+/// The maximum number of buckets whose CORS rules are cached.
 const BUCKETS_MAX: usize = 1000;
 
-/// The rules of buckets with the documents that they were read from, so that each is read once for a change of it.
+/// Parsed CORS rules with their source documents, so that a document is parsed again only after it changes.
 #[derive(Default)]
-struct KnownRules(Mutex<HashMap<BucketId, (String, Arc<Rules>)>>);
+struct CorsCache(Mutex<HashMap<BucketId, (String, Arc<Rules>)>>);
 
-impl KnownRules {
-    fn read(&self, bucket: BucketId, document: &str) -> Option<Arc<Rules>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, rules)) = known.get(&bucket).filter(|(text, _)| text == document) {
+impl CorsCache {
+    fn get_or_parse(&self, bucket: BucketId, document: &str) -> Option<Arc<Rules>> {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, rules)) = cache.get(&bucket).filter(|(text, _)| text == document) {
             return Some(Arc::clone(rules));
         }
-        // It was looked at when it was set. If a later version took more than this one understands, no page is let in.
+        // The document was validated when it was set. If a newer release accepted one that this release cannot parse,
+        // no cross-origin request is allowed.
         let rules = Arc::new(Rules::parse(document.as_bytes()).ok()?.0);
-        if known.len() >= BUCKETS_MAX {
-            known.clear();
+        if cache.len() >= BUCKETS_MAX {
+            cache.clear();
         }
-        known.insert(bucket, (document.to_owned(), Arc::clone(&rules)));
+        cache.insert(bucket, (document.to_owned(), Arc::clone(&rules)));
         Some(rules)
     }
 }

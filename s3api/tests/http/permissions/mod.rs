@@ -1,10 +1,10 @@
-//! What keys other than the owner may do in a bucket, and what everybody may in a public one.
+//! Authentication and authorisation. This file tests grants to other access keys, and public buckets.
 
-pub(crate) mod access;
+pub(crate) mod acls;
 pub(crate) mod auth;
 pub(crate) mod condition_keys;
 pub(crate) mod ignored_input;
-pub(crate) mod lists;
+pub(crate) mod policies;
 pub(crate) mod portal;
 pub(crate) mod presigned;
 pub(crate) mod rates;
@@ -12,27 +12,27 @@ pub(crate) mod rates;
 use serde_json::json;
 use trellis_s3api::bucket::{Access, AccessKey, BucketName, EVERYONE};
 
-use crate::common::{Answer, Call, GUEST, Server};
+use crate::common::{GUEST, Request, Response, Server};
 
 const PUBLIC_READ: (&str, &str) = ("x-amz-acl", "public-read");
 
 pub(crate) fn grant(server: &Server, key: &str, access: Access) {
     let bucket = BucketName::parse("bucket").unwrap();
     let key = AccessKey(key.to_owned());
-    server.door.store().grant(&bucket, &key, access).unwrap();
+    server.api.store().grant(&bucket, &key, access).unwrap();
 }
 
-async fn guest(server: &Server, method: &str, path: &str) -> Answer {
-    let call = Call::new(method, path).with(|call| call.key = GUEST.to_owned());
-    call.send(server).await
+async fn guest(server: &Server, method: &str, path: &str) -> Response {
+    let request = Request::new(method, path).with(|request| request.key = GUEST.to_owned());
+    request.send(server).await
 }
 
-async fn anonymous(server: &Server, method: &str, path: &str) -> Answer {
-    Call::new(method, path).anonymous().send(server).await
+async fn anonymous(server: &Server, method: &str, path: &str) -> Response {
+    Request::new(method, path).anonymous().send(server).await
 }
 
 #[tokio::test]
-async fn a_key_does_what_it_was_granted_and_no_more() {
+async fn access_key_has_only_the_granted_permissions() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     guest(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
@@ -54,7 +54,7 @@ async fn a_key_does_what_it_was_granted_and_no_more() {
 }
 
 #[tokio::test]
-async fn everybody_reads_objects_of_a_public_bucket_and_does_nothing_else() {
+async fn public_bucket_allows_only_reading_objects() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     anonymous(&server, "GET", "/bucket/key")
@@ -77,29 +77,29 @@ async fn everybody_reads_objects_of_a_public_bucket_and_does_nothing_else() {
         ("DELETE", "/bucket"),
         ("POST", "/bucket/key?uploads"),
     ] {
-        let answer = anonymous(&server, method, path).await;
-        answer.expect(403, "AccessDenied");
+        let response = anonymous(&server, method, path).await;
+        response.expect(403, "AccessDenied");
     }
     guest(&server, "GET", "/bucket").await.expect(403, "AccessDenied");
     assert!(!guest(&server, "GET", "/").await.text().contains("bucket</Name>"));
     server.get("/bucket/none").await.expect(404, "NoSuchKey");
 
-    // The same holds for a source of copies.
+    // The same applies to the source of a copy.
     let own = AccessKey(GUEST.to_owned());
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
-    server.door.store().grant(&guests, &own, Access::ReadWrite).unwrap();
+    server.api.store().grant(&guests, &own, Access::ReadWrite).unwrap();
     for (source, status, code) in [("/bucket/key", 200, ""), ("/bucket/none", 403, "AccessDenied")] {
-        let copy = Call::new("PUT", "/guests/copy").header("x-amz-copy-source", source);
-        let answer = copy.with(|call| call.key = GUEST.to_owned()).send(&server).await;
-        answer.expect(status, code);
+        let copy = Request::new("PUT", "/guests/copy").header("x-amz-copy-source", source);
+        let response = copy.with(|request| request.key = GUEST.to_owned()).send(&server).await;
+        response.expect(status, code);
     }
 }
 
 #[tokio::test]
 async fn objects_of_a_public_bucket_are_shown_as_public() {
     let server = Server::start().await;
-    let put = |path: &str| Call::new("PUT", path).header(PUBLIC_READ.0, PUBLIC_READ.1);
+    let put = |path: &str| Request::new("PUT", path).header(PUBLIC_READ.0, PUBLIC_READ.1);
     grant(&server, EVERYONE, Access::Read);
     put("/bucket/key").send(&server).await.expect(200, "");
     put("/bucket/key?acl").send(&server).await.expect(200, "");
@@ -109,17 +109,17 @@ async fn objects_of_a_public_bucket_are_shown_as_public() {
         "{shown}"
     );
     server.put("/bucket/key?acl", shown).await.expect(200, "");
-    // Everybody may read, and nobody writes because of that.
-    let guests = put("/bucket/key").with(|call| call.key = GUEST.to_owned());
+    // Public read access does not allow writes.
+    let guests = put("/bucket/key").with(|request| request.key = GUEST.to_owned());
     guests.send(&server).await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
-async fn creating_a_shared_bucket_tells_a_writer_that_it_exists_and_changes_nothing() {
+async fn creating_a_shared_bucket_returns_409_to_a_writer_and_changes_nothing() {
     let server = Server::start().await;
     let create = async || {
-        let call = Call::new("PUT", "/bucket").header(PUBLIC_READ.0, PUBLIC_READ.1);
-        access::by_guest(call).send(&server).await
+        let request = Request::new("PUT", "/bucket").header(PUBLIC_READ.0, PUBLIC_READ.1);
+        policies::by_guest(request).send(&server).await
     };
     grant(&server, GUEST, Access::Read);
     create().await.expect(403, "AccessDenied");
@@ -159,7 +159,7 @@ async fn a_policy_exported_from_minio_is_accepted_and_enforced() {
 #[tokio::test]
 async fn an_oversized_policy_is_rejected() {
     let server = Server::start().await;
-    let answer = server.put("/bucket?policy", " ".repeat(20_481)).await;
-    answer.expect(400, "MalformedPolicy");
-    assert!(answer.text().contains("20480"));
+    let response = server.put("/bucket?policy", " ".repeat(20_481)).await;
+    response.expect(400, "MalformedPolicy");
+    assert!(response.text().contains("20480"));
 }

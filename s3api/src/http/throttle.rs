@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
 /// Delays each chunk of a body by the time that the previous chunk cost.
-pub(crate) struct Pacer {
+pub(crate) struct Throttle {
     /// Counts a chunk of this many bytes, and returns how long the next one must wait.
     charge: Box<dyn FnMut(u64) -> Duration + Send>,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl Pacer {
-    pub(crate) fn new(charge: impl FnMut(u64) -> Duration + Send + 'static) -> Pacer {
-        Pacer {
+impl Throttle {
+    pub(crate) fn new(charge: impl FnMut(u64) -> Duration + Send + 'static) -> Throttle {
+        Throttle {
             charge: Box::new(charge),
             pause: None,
         }

@@ -14,11 +14,11 @@ use crate::routing::operation::Operation;
 use crate::settings::Settings;
 use crate::tags::Tags;
 
-/// What proxies say of how the client speaks to them.
+/// The header in which a proxy reports the scheme that the client used.
 pub(crate) const FORWARDED_SCHEME: &str = "x-forwarded-proto";
 
-/// What is asked, when, and from where.
-pub(crate) struct Scene {
+/// The operation, time and origin of a request, and the facts that are recorded while it runs.
+pub(crate) struct RequestContext {
     pub(super) operation: &'static Operation,
     pub(super) peer: Peer,
     pub(super) now: WallTime,
@@ -37,9 +37,9 @@ pub(crate) struct Scene {
     pub(super) upload: OnceLock<UploadContext>,
 }
 
-impl Scene {
-    pub(crate) fn new(operation: &'static Operation, peer: Option<&Peer>, now: WallTime) -> Scene {
-        Scene {
+impl RequestContext {
+    pub(crate) fn new(operation: &'static Operation, peer: Option<&Peer>, now: WallTime) -> RequestContext {
+        RequestContext {
             operation,
             peer: peer.copied().unwrap_or_default(),
             now,
@@ -53,12 +53,13 @@ impl Scene {
         }
     }
 
-    /// Whether nobody can read along: the client speaks TLS, to this server or to a proxy in front of it, or is on this machine.
-    pub(super) fn is_private(&self, headers: &HeaderMap) -> bool {
-        let is_here = self.peer.address.is_none_or(|address| address.is_loopback());
+    /// Whether the connection is safe from eavesdropping: the client uses TLS to this server or its proxy, or is on
+    /// this machine.
+    pub(super) fn is_confidential(&self, headers: &HeaderMap) -> bool {
+        let is_local = self.peer.address.is_none_or(|address| address.is_loopback());
         let is_https = |scheme: &HeaderValue| scheme.as_bytes().eq_ignore_ascii_case(b"https");
-        // Who lies about it gives nothing away but a key of its own.
-        self.peer.secure || is_here || headers.get(FORWARDED_SCHEME).is_some_and(is_https)
+        // A client that forges the header exposes only its own key.
+        self.peer.secure || is_local || headers.get(FORWARDED_SCHEME).is_some_and(is_https)
     }
 
     /// The settings of the bucket that the request names.

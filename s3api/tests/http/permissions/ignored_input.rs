@@ -6,9 +6,9 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 use trellis_s3api::front::{Operation, Scope, Support, TABLE};
 
-use super::access::{by_guest, xml};
 use super::condition_keys::{server_for, set_policy, statement};
-use crate::common::{Call, Server};
+use super::policies::{by_guest, xml};
+use crate::common::{Request, Server};
 
 /// A condition key, the parameter (`?name`) or header that it comes from, and a value.
 type Input = (&'static str, &'static str, &'static str);
@@ -65,11 +65,11 @@ fn condition(operator: &str, (key, _, value): Input) -> Value {
 
 /// Whether the guest is authorised; `None` if the request is rejected as invalid or not implemented.
 async fn decision(server: &Server, operation: &Operation, inputs: &[Input]) -> Option<bool> {
-    let mut call = Call::new(operation.method, "");
+    let mut request = Request::new(operation.method, "");
     let mut query = Vec::new();
     for selector in operation.selectors {
         match *selector {
-            "@x-amz-copy-source" => call = call.header("x-amz-copy-source", "bucket/key"),
+            "@x-amz-copy-source" => request = request.header("x-amz-copy-source", "bucket/key"),
             "uploadId" | "partNumber" | "id" | "annotationName" => query.push(format!("{selector}=1")),
             selector => query.push(selector.to_owned()),
         }
@@ -77,21 +77,21 @@ async fn decision(server: &Server, operation: &Operation, inputs: &[Input]) -> O
     for (_, name, value) in inputs {
         match name.strip_prefix('?') {
             Some(name) => query.push(format!("{name}={value}")),
-            None => call = call.header(name, *value),
+            None => request = request.header(name, *value),
         }
     }
     match operation.name {
-        "DeleteObjects" => call = call.body(xml("Delete", "<Object><Key>key</Key></Object>")),
-        "PutObjectTagging" => call = call.body(xml("Tagging", "<TagSet></TagSet>")),
-        "GetObjectAttributes" => call = call.header("x-amz-object-attributes", "ETag"),
+        "DeleteObjects" => request = request.body(xml("Delete", "<Object><Key>key</Key></Object>")),
+        "PutObjectTagging" => request = request.body(xml("Tagging", "<TagSet></TagSet>")),
+        "GetObjectAttributes" => request = request.header("x-amz-object-attributes", "ETag"),
         _ => {}
     }
     let object = if operation.scope == Scope::Object { "/key" } else { "" };
-    call.path = format!("/bucket{object}?{}", query.join("&"));
-    let answer = by_guest(call).send(server).await;
-    let is_denied = answer.status == 403 || answer.text().contains("<Code>AccessDenied</Code>");
-    assert!(!answer.text().contains("SignatureDoesNotMatch"));
-    (![400, 501].contains(&answer.status)).then_some(!is_denied)
+    request.path = format!("/bucket{object}?{}", query.join("&"));
+    let response = by_guest(request).send(server).await;
+    let is_denied = response.status == 403 || response.text().contains("<Code>AccessDenied</Code>");
+    assert!(!response.text().contains("SignatureDoesNotMatch"));
+    (![400, 501].contains(&response.status)).then_some(!is_denied)
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What becomes known of a request while it is answered, and what the log of requests says of it in the end.
+//! Collects the details of a request while it is served, and reports them to the access log when it ends.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -14,73 +14,73 @@ use hyper::header::USER_AGENT;
 use hyper::http::request::Parts;
 use tokio::time::Instant;
 
-use super::answer::{REQUEST_ID, ResponseBody};
 use super::clock::WallTime;
 use super::connection::now;
 use super::connection::peer::Peer;
-use super::intake::Intake;
+use super::raw_body::RawBody;
+use super::response::{REQUEST_ID, ResponseBody};
 use super::uri::Target;
 use crate::bucket::{AccessKey, BucketName, Caller};
 use crate::error::StoreError;
 
-/// The status of a request whose client went away before there was an answer, as nginx has it.
-const CLIENT_GONE: u16 = 499;
+/// The status that is logged if the client disconnected before the response, as in nginx.
+const CLIENT_DISCONNECTED: u16 = 499;
 
-/// A request whose answer was sent, or cut off. What comes from the client is as the client wrote it: it can hold line ends.
+/// A request whose response was sent or aborted. Values from the client are not sanitized, and can contain line breaks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestRecord {
-    /// When its head had arrived.
+    /// When the request headers had been received.
     pub began: WallTime,
-    /// From there to the end of the answer.
+    /// The time from `began` to the end of the response.
     pub took: Duration,
-    /// The other end of the connection; none if that is not one of a network.
+    /// The address of the client; `None` if it is unknown, as for an in-process connection.
     pub address: Option<IpAddr>,
-    /// `X-Forwarded-For`: from where a proxy says that it comes. Clients can write it too.
+    /// The `X-Forwarded-For` header. It is not verified, and clients can forge it.
     pub forwarded_for: Option<String>,
-    /// The access key that signed it, once the signature was found right.
+    /// The access key that signed the request, if the signature was verified.
     pub access_key: Option<String>,
     /// The HTTP method.
     pub method: String,
-    /// The path in its coding, with the bucket in front also if the host names it. The query, where signatures are, is not
-    /// told.
+    /// The percent-encoded path, starting with the bucket even in a virtual-hosted request. The query is omitted
+    /// because it can contain a signature.
     pub path: String,
-    /// The version of HTTP: `HTTP/1.1`.
+    /// The HTTP version, such as `HTTP/1.1`.
     pub protocol: String,
-    /// The operation of S3, or `none` where the request was refused before that was known.
+    /// The S3 operation, or `none` if the request was rejected before it was routed.
     pub operation: &'static str,
     /// The bucket.
     pub bucket: Option<String>,
     /// The key of the object.
     pub key: Option<String>,
-    /// The status of the answer; 499 if the client went away before there was one.
+    /// The response status, or 499 if the client disconnected before the response.
     pub status: u16,
-    /// The error code, also of an error that was found when the answer had begun.
+    /// The error code, even if the error occurred after the response had started.
     pub error: Option<&'static str>,
-    /// The bytes of the body that came.
+    /// The number of request body bytes received.
     pub received_bytes: u64,
-    /// The bytes of the body that went.
+    /// The number of response body bytes sent.
     pub sent_bytes: u64,
-    /// `x-amz-request-id` of the answer.
+    /// The `x-amz-request-id` of the response.
     pub request_id: String,
-    /// What the program calls itself.
+    /// The `User-Agent` header.
     pub user_agent: Option<String>,
 }
 
-/// Is told of every request in the end.
+/// A callback that is called once at the end of every request.
 pub(crate) type RequestLog = Arc<dyn Fn(RequestRecord) + Send + Sync>;
 
-/// What is known of a request so far. Clones are one.
+/// The details of a request that are known so far. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct Notes {
-    /// Where it comes from.
+pub(crate) struct RequestDetails {
+    /// The client.
     pub(crate) peer: Peer,
-    /// Its number in the answer.
+    /// The `x-amz-request-id` of the response.
     pub(crate) request_id: Arc<str>,
-    known: Arc<Mutex<Known>>,
+    collected: Arc<Mutex<Collected>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Collected {
     operation: Option<&'static str>,
     access_key: Option<AccessKey>,
     target: Option<Target>,
@@ -90,77 +90,77 @@ struct Known {
     has_local_reads: bool,
 }
 
-impl Notes {
+impl RequestDetails {
     /// Records whether the bucket of the request has CORS rules.
     pub(crate) fn cors(&self, has_cors: bool) {
-        self.change(|known| known.has_cors = Some(has_cors));
+        self.change(|collected| collected.has_cors = Some(has_cors));
     }
 
     /// Whether the bucket of the request has CORS rules; `None` if the request ended before its bucket was looked up.
     pub(crate) fn has_cors(&self) -> Option<bool> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).has_cors
+        self.collected.lock().unwrap_or_else(PoisonError::into_inner).has_cors
     }
 
     /// Records whether the bucket of the request allows local reads.
     pub(crate) fn local_reads(&self, are_allowed: bool) {
-        self.change(|known| known.has_local_reads = are_allowed);
+        self.change(|collected| collected.has_local_reads = are_allowed);
     }
 
     pub(crate) fn has_local_reads(&self) -> bool {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.has_local_reads
+        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        collected.has_local_reads
     }
 
-    /// It is this operation.
+    /// Records the name of the operation.
     pub(crate) fn operation(&self, name: &'static str) {
-        self.change(|known| known.operation = Some(name));
+        self.change(|collected| collected.operation = Some(name));
     }
 
-    /// It is about this, and comes from that caller.
+    /// Records the target and the authenticated caller.
     pub(crate) fn request(&self, target: &Target, caller: &Caller) {
         let access_key = match caller {
             Caller::Key(key) => Some(key.clone()),
             Caller::Anonymous => None,
         };
-        self.change(|known| (known.target, known.access_key) = (Some(target.clone()), access_key));
+        self.change(|collected| (collected.target, collected.access_key) = (Some(target.clone()), access_key));
     }
 
-    /// It is a stranger's, for this path of the website of that bucket.
-    pub(crate) fn visit(&self, bucket: &BucketName, path: &str) {
+    /// Records an anonymous request for `path` on the website of `bucket`.
+    pub(crate) fn website_request(&self, bucket: &BucketName, path: &str) {
         let path = format!("/{bucket}{path}");
         if let Ok(target) = Target::parse(&path, "", None) {
             self.request(&target, &Caller::Anonymous);
         }
-        self.change(|known| known.path = Some(path));
+        self.change(|collected| collected.path = Some(path));
     }
 
-    /// It failed.
+    /// Records the error code.
     pub(super) fn error(&self, code: &'static str) {
-        self.change(|known| known.error = Some(code));
+        self.change(|collected| collected.error = Some(code));
     }
 
-    /// The operation, as far as it is known.
+    /// The name of the operation, or `none` if it is not known yet.
     pub(crate) fn operation_name(&self) -> &'static str {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.operation.unwrap_or("none")
+        let collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        collected.operation.unwrap_or("none")
     }
 
-    fn change(&self, change: impl FnOnce(&mut Known)) {
-        change(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner));
+    fn change(&self, change: impl FnOnce(&mut Collected)) {
+        change(&mut self.collected.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
-/// The entry of a request that is being answered.
-pub(crate) struct Entry {
+/// The access log entry of a request in progress. It is written when it is dropped.
+pub(crate) struct LogEntry {
     record: RequestRecord,
     since: Instant,
-    intake: Intake,
+    raw_body: RawBody,
     log: RequestLog,
 }
 
-impl Entry {
-    /// A request with this head; `path` begins with the bucket, also if the host names it.
-    pub(crate) fn begin(parts: &Parts, path: &str, began: WallTime, intake: Intake, log: RequestLog) -> Entry {
+impl LogEntry {
+    /// Starts the entry for a request. `path` starts with the bucket, even in a virtual-hosted request.
+    pub(crate) fn begin(parts: &Parts, path: &str, began: WallTime, raw_body: RawBody, log: RequestLog) -> LogEntry {
         let text = |name: &str| {
             let value = parts.headers.get(name)?;
             Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
@@ -177,37 +177,37 @@ impl Entry {
             operation: "none",
             bucket: None,
             key: None,
-            status: CLIENT_GONE,
+            status: CLIENT_DISCONNECTED,
             error: None,
             received_bytes: 0,
             sent_bytes: 0,
             request_id: String::new(),
             user_agent: text(USER_AGENT.as_str()),
         };
-        Entry {
+        LogEntry {
             record,
             since: now(),
-            intake,
+            raw_body,
             log,
         }
     }
 
-    /// The same answer; at the end of its body the entry is written.
-    pub(crate) fn follow(mut self, answer: Response<ResponseBody>) -> Response<ResponseBody> {
-        self.record.status = answer.status().as_u16();
-        let id = answer.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok());
+    /// Attaches the entry to the response, so that it is written when the body ends.
+    pub(crate) fn attach_to(mut self, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        self.record.status = response.status().as_u16();
+        let id = response.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok());
         self.record.request_id = id.unwrap_or_default().to_owned();
-        answer.map(|body| Followed { body, entry: self }.boxed_unsync())
+        response.map(|body| LoggedBody { body, entry: self }.boxed_unsync())
     }
 }
 
-/// The body of an answer that is to be in the log.
-struct Followed {
+/// A response body that counts its bytes for the access log.
+struct LoggedBody {
     body: ResponseBody,
-    entry: Entry,
+    entry: LogEntry,
 }
 
-impl Body for Followed {
+impl Body for LoggedBody {
     type Data = Bytes;
     type Error = StoreError;
 
@@ -228,21 +228,21 @@ impl Body for Followed {
     }
 }
 
-impl Drop for Entry {
+impl Drop for LogEntry {
     fn drop(&mut self) {
         let mut record = self.record.clone();
-        self.intake.notes.change(|known| {
-            record.operation = known.operation.unwrap_or("none");
-            record.access_key = known.access_key.take().map(|key| key.0);
-            let target = known.target.as_ref();
+        self.raw_body.details.change(|collected| {
+            record.operation = collected.operation.unwrap_or("none");
+            record.access_key = collected.access_key.take().map(|key| key.0);
+            let target = collected.target.as_ref();
             record.bucket = target.and_then(Target::bucket).map(ToString::to_string);
             record.key = target.and_then(Target::key).map(ToString::to_string);
-            record.error = known.error;
-            if let Some(path) = known.path.take() {
+            record.error = collected.error;
+            if let Some(path) = collected.path.take() {
                 record.path = path;
             }
         });
-        record.received_bytes = self.intake.received_bytes();
+        record.received_bytes = self.raw_body.received_bytes();
         record.took = now().saturating_duration_since(self.since);
         (self.log)(record);
     }

@@ -1,9 +1,11 @@
-//! Large bodies, hashed beside each other.
+//! Batched hashing of large bodies on dedicated threads.
 //!
-//! A body hands over what it took, a piece at a time, and threads beside the network's hash the pieces of several bodies at
-//! once ([`md5`]). Bodies come in bursts, so each may be some pieces ahead of its hashes. Pieces wait for others until there is one of
-//! each body that is being taken in, or until a body cannot go on. So a body alone is hashed at once. One that comes more slowly than
-//! the others is not waited for again before it has its next piece.
+//! Each body queues its chunks, and a hashing thread processes chunks of several bodies at once with SIMD ([`md5`]).
+//! Data arrives in bursts, so a body may be several chunks ahead of its hashes.
+//!
+//! A batch starts when every active body has a chunk queued, or when one body is blocked on its hashes. A single body
+//! is therefore hashed immediately. If a body has no chunk while another is blocked, batches no longer wait for it
+//! until it queues its next chunk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -14,81 +16,82 @@ use tokio::sync::oneshot;
 
 use super::{Algorithm, Hasher, md5};
 
-/// Of each body so much is hashed before the next: what several algorithms need is then still in the processor's cache.
+/// How much of one body is hashed before switching to the next, so that the data is still in the CPU cache for its
+/// other algorithms.
 const STRIDE_BYTES: usize = 16 << 10;
-/// A body with so much that is not hashed yet waits.
-const AHEAD_BYTES: usize = 8 << 20;
-/// While all bodies together have so much, each is one piece ahead and no more.
-const ALL_AHEAD_BYTES: usize = 32 << 20;
+/// A body blocks while it has this many unhashed bytes.
+const BODY_UNHASHED_MAX_BYTES: usize = 8 << 20;
+/// While all bodies together have this many unhashed bytes, each may queue only one chunk.
+const TOTAL_UNHASHED_MAX_BYTES: usize = 32 << 20;
 
 static BODIES: Mutex<Bodies> = Mutex::new(Bodies::new());
 
 static IS_DUE: Condvar = Condvar::new();
 
-/// How many threads hash: half as many as there are processors. With more, each would find less that waits.
+/// Starts the hashing threads, one per two CPUs, and holds their number. More threads would make batches smaller.
 static THREADS: LazyLock<usize> = LazyLock::new(|| {
-    let processors = available_parallelism().map_or(1, |count| count.get());
-    let start = |_: &usize| Builder::new().name("hash".to_owned()).spawn(hash_what_is_due).is_ok();
-    (0..processors.div_ceil(2)).filter(start).count()
+    let cpus = available_parallelism().map_or(1, |count| count.get());
+    let start = |_: &usize| Builder::new().name("hash".to_owned()).spawn(run_hashing_thread).is_ok();
+    (0..cpus.div_ceil(2)).filter(start).count()
 });
 
-/// A body among those that are hashed together.
-pub(crate) struct Participant {
-    /// None while it has its hashers.
+/// One body's handle to the hashing threads.
+pub(crate) struct BatchHasher {
+    /// `None` while the body owns its hashers.
     id: Option<u64>,
 }
 
 struct Bodies {
-    /// How many there ever were.
+    /// The number of bodies that have ever joined, which is also the last ID.
     joined: u64,
     queues: BTreeMap<u64, Queue>,
-    /// Those whose next piece is worth waiting for.
+    /// The bodies whose next chunk a batch waits for.
     expected: BTreeSet<u64>,
-    /// Those that have a piece and that no thread hashes, in the order of their turns.
+    /// The bodies that have a chunk queued and none being hashed, in FIFO order.
     ready: VecDeque<u64>,
-    ahead_bytes: usize,
+    unhashed_bytes: usize,
 }
 
-/// What is to be hashed of one body.
+/// The unhashed data of one body.
 struct Queue {
-    /// A piece stays until it is hashed.
-    pieces: VecDeque<Bytes>,
-    ahead_bytes: usize,
-    /// A thread has them while it hashes the first piece.
+    /// A chunk stays in the queue until it has been hashed.
+    chunks: VecDeque<Bytes>,
+    unhashed_bytes: usize,
+    /// Empty while a thread is hashing the first chunk.
     hashers: Vec<Hasher>,
-    /// The body, if it waits for the first piece.
+    /// Wakes the body if it is blocked until the first chunk is hashed.
     waiting: Option<oneshot::Sender<()>>,
 }
 
-/// A piece of a body that is being hashed.
+/// A chunk that a thread is hashing, with the hashers of its body.
 struct Job {
     body: u64,
-    piece: Bytes,
+    chunk: Bytes,
     hashers: Vec<Hasher>,
 }
 
-impl Participant {
-    /// One more; none where there are no threads to be had.
-    pub(crate) fn new() -> Option<Participant> {
-        (*THREADS > 0).then_some(Participant { id: None })
+impl BatchHasher {
+    /// Creates a handle; `None` if no hashing thread could be started.
+    pub(crate) fn new() -> Option<BatchHasher> {
+        (*THREADS > 0).then_some(BatchHasher { id: None })
     }
 
-    /// Whether something was handed over, and the hashers are gone with it.
-    pub(crate) fn is_away(&self) -> bool {
+    /// Whether the hashers have been handed over to the hashing threads.
+    pub(crate) fn is_started(&self) -> bool {
         self.id.is_some()
     }
 
-    /// Has the next piece hashed, behind the one before. The hashers are gone until [`Participant::settle`].
-    pub(crate) async fn hash(&mut self, hashers: &mut Vec<Hasher>, piece: Bytes) {
+    /// Queues the next chunk. The first call takes the hashers, and [`BatchHasher::flush`] returns them.
+    pub(crate) async fn hash(&mut self, hashers: &mut Vec<Hasher>, chunk: Bytes) {
         let id = *self.id.get_or_insert_with(|| bodies().join(std::mem::take(hashers)));
-        wait_until(id, Bodies::has_room).await;
+        wait_until(id, Bodies::has_capacity).await;
         let mut bodies = bodies();
-        bodies.add(id, piece);
-        bodies.tell();
+        bodies.add(id, chunk);
+        bodies.wake_if_due();
     }
 
-    /// Waits until everything is hashed.
-    pub(crate) async fn settle(&mut self, hashers: &mut Vec<Hasher>) {
+    /// Waits until all chunks are hashed, and returns the hashers to the body.
+    pub(crate) async fn flush(&mut self, hashers: &mut Vec<Hasher>) {
         if let Some(id) = self.id {
             wait_until(id, Bodies::is_hashed).await;
             *hashers = self.leave();
@@ -101,12 +104,12 @@ impl Participant {
         };
         let mut bodies = bodies();
         let hashers = bodies.leave(id);
-        bodies.tell();
+        bodies.wake_if_due();
         hashers
     }
 }
 
-impl Drop for Participant {
+impl Drop for BatchHasher {
     fn drop(&mut self) {
         self.leave();
     }
@@ -116,7 +119,7 @@ fn bodies() -> MutexGuard<'static, Bodies> {
     BODIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits for pieces of a body, until something holds that does when all of them are hashed.
+/// Waits until `holds` is true. It must be true at the latest when all the body's chunks are hashed.
 async fn wait_until(body: u64, holds: fn(&Bodies, u64) -> bool) {
     loop {
         let hashed = {
@@ -124,8 +127,8 @@ async fn wait_until(body: u64, holds: fn(&Bodies, u64) -> bool) {
             if holds(&bodies, body) {
                 return;
             }
-            let hashed = bodies.need(body);
-            bodies.tell();
+            let hashed = bodies.mark_blocked(body);
+            bodies.wake_if_due();
             hashed
         };
         let _ = hashed.await;
@@ -139,14 +142,14 @@ impl Bodies {
             queues: BTreeMap::new(),
             expected: BTreeSet::new(),
             ready: VecDeque::new(),
-            ahead_bytes: 0,
+            unhashed_bytes: 0,
         }
     }
 
     fn join(&mut self, hashers: Vec<Hasher>) -> u64 {
         let queue = Queue {
-            pieces: VecDeque::new(),
-            ahead_bytes: 0,
+            chunks: VecDeque::new(),
+            unhashed_bytes: 0,
             hashers,
             waiting: None,
         };
@@ -156,46 +159,49 @@ impl Bodies {
     }
 
     fn leave(&mut self, body: u64) -> Vec<Hasher> {
-        let queue = self.queues.remove(&body).expect("a body leaves once");
-        self.ahead_bytes -= queue.ahead_bytes;
+        let queue = self.queues.remove(&body).expect("a body is removed only once");
+        self.unhashed_bytes -= queue.unhashed_bytes;
         self.expected.remove(&body);
         self.ready.retain(|ready| *ready != body);
         queue.hashers
     }
 
     fn queue(&mut self, body: u64) -> &mut Queue {
-        self.queues.get_mut(&body).expect("the body has not left")
+        self.queues.get_mut(&body).expect("the body is registered")
     }
 
     fn is_hashed(&self, body: u64) -> bool {
-        self.queues[&body].pieces.is_empty()
+        self.queues[&body].chunks.is_empty()
     }
 
-    fn has_room(&self, body: u64) -> bool {
-        self.is_hashed(body) || (self.queues[&body].ahead_bytes < AHEAD_BYTES && self.ahead_bytes < ALL_AHEAD_BYTES)
+    fn has_capacity(&self, body: u64) -> bool {
+        self.is_hashed(body)
+            || (self.queues[&body].unhashed_bytes < BODY_UNHASHED_MAX_BYTES
+                && self.unhashed_bytes < TOTAL_UNHASHED_MAX_BYTES)
     }
 
-    fn add(&mut self, body: u64, piece: Bytes) {
+    fn add(&mut self, body: u64, chunk: Bytes) {
         if self.is_hashed(body) {
             self.ready.push_back(body);
         }
         self.expected.insert(body);
-        self.ahead_bytes += piece.len();
+        self.unhashed_bytes += chunk.len();
         let queue = self.queue(body);
-        queue.ahead_bytes += piece.len();
-        queue.pieces.push_back(piece);
+        queue.unhashed_bytes += chunk.len();
+        queue.chunks.push_back(chunk);
     }
 
-    /// A body cannot go on before its first piece is hashed. Those that have none are late.
-    fn need(&mut self, body: u64) -> oneshot::Receiver<()> {
+    /// Records that `body` is blocked until its first chunk is hashed. Batches stop waiting for bodies with empty
+    /// queues.
+    fn mark_blocked(&mut self, body: u64) -> oneshot::Receiver<()> {
         let (waiting, hashed) = oneshot::channel();
         self.queue(body).waiting = Some(waiting);
-        self.expected.retain(|body| !self.queues[body].pieces.is_empty());
+        self.expected.retain(|body| !self.queues[body].chunks.is_empty());
         hashed
     }
 
-    /// Wakes a thread if there is something for it.
-    fn tell(&self) {
+    /// Wakes a thread if a batch is due.
+    fn wake_if_due(&self) {
         if self.is_due() {
             IS_DUE.notify_one();
         }
@@ -206,14 +212,14 @@ impl Bodies {
         self.ready.len() >= wanted || self.ready.iter().any(|body| self.queues[body].waiting.is_some())
     }
 
-    /// The first pieces of those whose turn it is.
+    /// Takes the next batch: the first chunk of each ready body, up to the number of lanes.
     fn take(&mut self) -> Vec<Job> {
         let count = self.ready.len().min(md5::LANES);
         let job = |body| {
-            let queue = self.queues.get_mut(&body).expect("one that left is not ready");
+            let queue = self.queues.get_mut(&body).expect("a ready body is registered");
             Job {
                 body,
-                piece: queue.pieces[0].clone(),
+                chunk: queue.chunks[0].clone(),
                 hashers: std::mem::take(&mut queue.hashers),
             }
         };
@@ -221,15 +227,15 @@ impl Bodies {
     }
 
     fn finish(&mut self, job: Job) {
-        // The body may be gone.
+        // The body may have been dropped in the meantime.
         let Some(queue) = self.queues.get_mut(&job.body) else {
             return;
         };
-        queue.pieces.pop_front();
+        queue.chunks.pop_front();
         queue.hashers = job.hashers;
-        queue.ahead_bytes -= job.piece.len();
-        self.ahead_bytes -= job.piece.len();
-        if !queue.pieces.is_empty() {
+        queue.unhashed_bytes -= job.chunk.len();
+        self.unhashed_bytes -= job.chunk.len();
+        if !queue.chunks.is_empty() {
             self.ready.push_back(job.body);
         }
         if let Some(waiting) = queue.waiting.take() {
@@ -238,7 +244,7 @@ impl Bodies {
     }
 }
 
-fn hash_what_is_due() {
+fn run_hashing_thread() {
     let mut jobs = Vec::new();
     loop {
         let mut bodies = bodies();
@@ -246,18 +252,18 @@ fn hash_what_is_due() {
         let waited = IS_DUE.wait_while(bodies, |bodies| !bodies.is_due());
         let mut bodies = waited.unwrap_or_else(PoisonError::into_inner);
         jobs = bodies.take();
-        bodies.tell();
+        bodies.wake_if_due();
         drop(bodies);
         hash(&mut jobs);
     }
 }
 
 fn hash(jobs: &mut [Job]) {
-    let longest = jobs.iter().map(|job| job.piece.len()).max().unwrap_or_default();
+    let longest = jobs.iter().map(|job| job.chunk.len()).max().unwrap_or_default();
     for from in (0..longest).step_by(STRIDE_BYTES) {
         let mut streams = Vec::with_capacity(jobs.len());
         for job in &mut *jobs {
-            let stride = job.piece.get(from..).unwrap_or_default();
+            let stride = job.chunk.get(from..).unwrap_or_default();
             let stride = &stride[..stride.len().min(STRIDE_BYTES)];
             for hasher in &mut job.hashers {
                 if hasher.algorithm() == Algorithm::Md5 {
@@ -275,15 +281,15 @@ fn hash(jobs: &mut [Job]) {
 mod tests {
     use super::*;
 
-    const PIECE: Bytes = Bytes::from_static(&[0; 1 << 20]);
+    const CHUNK: Bytes = Bytes::from_static(&[0; 1 << 20]);
 
-    /// Adds pieces while there is room, and says how many.
+    /// Adds chunks until the body would block, and returns their number.
     fn fill(bodies: &mut Bodies, body: u64) -> usize {
-        let add = || bodies.has_room(body).then(|| bodies.add(body, PIECE));
+        let add = || bodies.has_capacity(body).then(|| bodies.add(body, CHUNK));
         std::iter::from_fn(add).count()
     }
 
-    /// Does what a thread does, and says how many pieces it took at once.
+    /// Simulates a hashing thread, and returns the size of each batch.
     fn work(bodies: &mut Bodies) -> Vec<usize> {
         let mut taken = Vec::new();
         while bodies.is_due() {
@@ -295,23 +301,23 @@ mod tests {
     }
 
     #[test]
-    fn bursts_are_hashed_side_by_side_and_a_late_body_holds_up_nobody() {
+    fn bursts_are_batched_and_a_slow_body_does_not_block_others() {
         let mut bodies = Bodies::new();
         let [first, second] = [(); 2].map(|()| bodies.join(Vec::new()));
-        bodies.add(first, PIECE);
-        assert_eq!(work(&mut bodies), [1], "it is alone");
+        bodies.add(first, CHUNK);
+        assert_eq!(work(&mut bodies), [1], "a single body is hashed immediately");
         assert_eq!(fill(&mut bodies, second), 8);
         assert_eq!(work(&mut bodies), [0; 0]);
         assert_eq!(fill(&mut bodies, first), 8);
         assert_eq!(work(&mut bodies), [2; 8]);
         assert_eq!(fill(&mut bodies, second), 8);
-        let mut hashed = bodies.need(second);
+        let mut hashed = bodies.mark_blocked(second);
         assert_eq!(work(&mut bodies), [1; 8]);
         assert_eq!(hashed.try_recv(), Ok(()));
     }
 
     #[test]
-    fn many_bodies_are_one_piece_ahead_and_one_that_leaves_frees_its_share() {
+    fn total_limit_allows_one_chunk_per_body_until_a_body_is_removed() {
         let mut bodies = Bodies::new();
         let all = [(); 6].map(|()| bodies.join(Vec::new()));
         assert_eq!(all.map(|body| fill(&mut bodies, body)), [8, 8, 8, 8, 1, 1]);

@@ -1,30 +1,30 @@
-//! Policies and the public-access block, as clients set and meet them.
+//! Setting and enforcing bucket policies and Block Public Access.
 
 use base64_simd::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use trellis_s3api::bucket::{Access, AccessKey, BucketName};
 
-use crate::common::{Answer, Call, GUEST, KEY, SECRET, Server};
+use crate::common::{GUEST, KEY, Request, Response, SECRET, Server};
 use crate::forms::{form, signed};
 
-pub(crate) async fn guest(server: &Server, method: &str, path: &str) -> Answer {
-    by_guest(Call::new(method, path)).send(server).await
+pub(crate) async fn guest(server: &Server, method: &str, path: &str) -> Response {
+    by_guest(Request::new(method, path)).send(server).await
 }
 
-pub(crate) fn by_guest(call: Call) -> Call {
-    call.with(|call| call.key = GUEST.to_owned())
+pub(crate) fn by_guest(request: Request) -> Request {
+    request.with(|request| request.key = GUEST.to_owned())
 }
 
-pub(crate) async fn anonymous(server: &Server, method: &str, path: &str) -> Answer {
-    Call::new(method, path).anonymous().send(server).await
+pub(crate) async fn anonymous(server: &Server, method: &str, path: &str) -> Response {
+    Request::new(method, path).anonymous().send(server).await
 }
 
-pub(crate) fn with_acl(method: &str, path: &str, acl: &str) -> Call {
-    Call::new(method, path).body("hello").header("x-amz-acl", acl)
+pub(crate) fn with_acl(method: &str, path: &str, acl: &str) -> Request {
+    Request::new(method, path).body("hello").header("x-amz-acl", acl)
 }
 
-/// Everybody may do `actions` in the bucket, under a condition.
+/// A policy with one statement that applies to all principals, the bucket and its objects.
 fn policy(effect: &str, actions: &str, condition: &str) -> String {
     format!(
         "{{\"Version\": \"2012-10-17\", \"Statement\": {{\"Effect\": \"{effect}\", \"Principal\": \"*\", \"Action\": {actions},
@@ -37,7 +37,7 @@ pub(crate) fn xml(root: &str, content: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_policy_opens_a_bucket_and_comes_back_as_it_was_put() {
+async fn policy_grants_access_and_is_returned_verbatim() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     server.get("/bucket?policy").await.expect(404, "NoSuchBucketPolicy");
@@ -71,7 +71,7 @@ async fn a_policy_opens_a_bucket_and_comes_back_as_it_was_put() {
 }
 
 #[tokio::test]
-async fn a_policy_that_is_not_understood_is_refused_and_changes_nothing() {
+async fn invalid_policy_is_rejected_and_changes_nothing() {
     let server = Server::start().await;
     let good = policy("Allow", "\"s3:GetObject\"", "");
     server.put("/bucket?policy", good.clone()).await.expect(204, "");
@@ -86,35 +86,39 @@ async fn a_policy_that_is_not_understood_is_refused_and_changes_nothing() {
         ("{".to_owned(), "JSON"),
         (String::new(), "JSON"),
     ] {
-        let answer = server.put("/bucket?policy", wrong).await;
-        answer.expect(400, "MalformedPolicy");
-        assert!(answer.element("Message").unwrap().contains(cause), "{}", answer.text());
+        let response = server.put("/bucket?policy", wrong).await;
+        response.expect(400, "MalformedPolicy");
+        assert!(
+            response.element("Message").unwrap().contains(cause),
+            "{}",
+            response.text()
+        );
     }
     assert_eq!(server.get("/bucket?policy").await.text(), good);
 }
 
 #[tokio::test]
-async fn keys_are_called_by_their_names_too() {
+async fn policy_can_refer_to_an_access_key_by_name() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    let store = server.door.store();
+    let store = server.api.store();
     store.name_key(GUEST, "anna b");
     let of = |name: &str| policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", &format!("{{\"AWS\": \"{name}\"}}"));
     let named = of("arn:aws:iam:::user/anna b");
     server.put("/bucket?policy", named.clone()).await.expect(204, "");
     assert_eq!(server.get("/bucket?policy").await.text(), named);
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
-    // A name stands for the key that had it when the policy was set.
+    // A name refers to the key that had it when the policy was set.
     store.name_key(KEY, "anna b");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
     server.put("/bucket?policy", named).await.expect(400, "MalformedPolicy");
-    // Once it calls nobody by name, no name counts.
+    // Names have no effect once the policy no longer uses them.
     server.put("/bucket?policy", of(KEY)).await.expect(204, "");
     guest(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
-async fn conditions_are_about_the_request_as_it_came() {
+async fn conditions_are_evaluated_on_the_received_request() {
     let server = Server::start().await;
     server.put("/bucket/public/a", "hello").await.expect(200, "");
     let set = async |text: String| server.put("/bucket?policy", text).await.expect(204, "");
@@ -125,14 +129,14 @@ async fn conditions_are_about_the_request_as_it_came() {
     anonymous(&server, "GET", "/bucket/public/a")
         .await
         .expect(403, "AccessDenied");
-    let link = by_guest(Call::new("GET", "/bucket/public/a")).presigned(&server, 60);
-    link.send(&server).await.expect(403, "AccessDenied");
+    let presigned = by_guest(Request::new("GET", "/bucket/public/a")).presigned(&server, 60);
+    presigned.send(&server).await.expect(403, "AccessDenied");
     set(policy("Allow", "\"s3:*\"", &here.replace("127.", "10."))).await;
     guest(&server, "GET", "/bucket/public/a")
         .await
         .expect(403, "AccessDenied");
 
-    // Who may list a folder learns what is not in it, and nothing of others.
+    // Permission to list a prefix reveals which keys are missing under that prefix, but not elsewhere.
     set(policy(
         "Allow",
         "\"s3:ListBucket\"",
@@ -147,7 +151,7 @@ async fn conditions_are_about_the_request_as_it_came() {
     assert_eq!(guest(&server, "HEAD", "/bucket/private/none").await.status, 403);
     assert_eq!(guest(&server, "HEAD", "/bucket/public/a").await.status, 403);
 
-    // A denial holds for the owner as well, who can always take it back.
+    // A `Deny` also applies to the owner, who can always delete the policy.
     set(policy("Deny", "\"s3:*\"", "\"Bool\": {\"aws:SecureTransport\": false}")).await;
     server.get("/bucket/public/a").await.expect(403, "AccessDenied");
     server.delete("/bucket").await.expect(403, "AccessDenied");
@@ -156,7 +160,7 @@ async fn conditions_are_about_the_request_as_it_came() {
 }
 
 #[tokio::test]
-async fn keys_decide_one_by_one_and_copies_need_both_sides() {
+async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     let server = Server::start().await;
     for key in ["in/a", "in/b", "out/a"] {
         server.put(&format!("/bucket/{key}"), "hello").await.expect(200, "");
@@ -167,21 +171,21 @@ async fn keys_decide_one_by_one_and_copies_need_both_sides() {
         .await
         .expect(204, "");
     let keys = "<Object><Key>in/a</Key></Object><Object><Key>out/a</Key></Object>";
-    let delete = by_guest(Call::new("POST", "/bucket?delete")).body(xml("Delete", keys));
-    let answer = delete.send(&server).await;
+    let delete = by_guest(Request::new("POST", "/bucket?delete")).body(xml("Delete", keys));
+    let response = delete.send(&server).await;
     assert_eq!(
-        (answer.status, answer.elements("Key")),
+        (response.status, response.elements("Key")),
         (200, vec!["in/a".to_owned(), "out/a".to_owned()])
     );
-    assert_eq!(answer.elements("Code"), ["AccessDenied"]);
+    assert_eq!(response.elements("Code"), ["AccessDenied"]);
     server.get("/bucket/out/a").await.expect(200, "");
 
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
     let key = AccessKey(GUEST.to_owned());
-    server.door.store().grant(&guests, &key, Access::ReadWrite).unwrap();
+    server.api.store().grant(&guests, &key, Access::ReadWrite).unwrap();
     let copy = async |from: &str, to: &str| {
-        by_guest(Call::new("PUT", to).header("x-amz-copy-source", from))
+        by_guest(Request::new("PUT", to).header("x-amz-copy-source", from))
             .send(&server)
             .await
     };
@@ -199,7 +203,7 @@ async fn keys_decide_one_by_one_and_copies_need_both_sides() {
         .expect(204, "");
     copy("/guests/b", "/bucket/in/c").await.expect(200, "");
 
-    // Who may write an object may see and end its own uploads.
+    // Permission to write an object includes listing the parts of the caller's own uploads, and aborting them.
     let upload = guest(&server, "POST", "/bucket/in/d?uploads")
         .await
         .element("UploadId")
@@ -292,16 +296,16 @@ async fn public_access_is_blocked_in_four_ways() {
 }
 
 #[tokio::test]
-async fn who_may_only_add_files_replaces_none() {
+async fn create_only_policy_prevents_overwrites() {
     let server = Server::start().await;
     let condition = "\"Null\": {\"s3:if-none-match\": \"true\"}, \"Bool\": {\"s3:ObjectCreationOperation\": \"true\"}";
     server
         .put("/bucket?policy", policy("Deny", "\"s3:PutObject\"", condition))
         .await
         .expect(204, "");
-    let put = async |unwanted: &str| {
-        let call = Call::new("PUT", "/bucket/key").header("if-none-match", unwanted);
-        call.body("hello").send(&server).await
+    let put = async |etag: &str| {
+        let request = Request::new("PUT", "/bucket/key").header("if-none-match", etag);
+        request.body("hello").send(&server).await
     };
     put("\"other\"").await.expect(403, "AccessDenied");
     put("*").await.expect(200, "");
@@ -310,13 +314,13 @@ async fn who_may_only_add_files_replaces_none() {
 }
 
 #[tokio::test]
-async fn denials_cannot_be_gone_round() {
+async fn deny_statements_cannot_be_bypassed() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/key").header("x-amz-tagging", "hide=key");
+    let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", "hide=key");
     put.body("hello").send(&server).await.expect(200, "");
     let set = async |text: String| server.put("/bucket?policy", text).await.expect(204, "");
 
-    // By naming the only version.
+    // Addressing the null version does not bypass a `Deny`.
     set(policy(
         "Deny",
         "[\"s3:GetObject\", \"s3:DeleteObject\", \"s3:PutObjectAcl\"]",
@@ -328,48 +332,48 @@ async fn denials_cannot_be_gone_round() {
         ("DELETE", "/bucket/key?versionId=null"),
         ("PUT", "/bucket/key?acl&versionId=null"),
     ] {
-        let call = Call::new(method, path).send(&server).await;
-        call.expect(403, "AccessDenied");
+        let request = Request::new(method, path).send(&server).await;
+        request.expect(403, "AccessDenied");
     }
     set(policy("Deny", "\"s3:DeleteObjectVersion\"", "")).await;
     let version = xml("Delete", "<Object><Key>key</Key><VersionId>null</VersionId></Object>");
-    let answer = Call::new("POST", "/bucket?delete").body(version).send(&server).await;
-    assert_eq!(answer.elements("Code"), ["AccessDenied"]);
+    let response = Request::new("POST", "/bucket?delete").body(version).send(&server).await;
+    assert_eq!(response.elements("Code"), ["AccessDenied"]);
 
-    // By tags that a variable stands for.
+    // A `Deny` also applies if it refers to object tags through a policy variable.
     let hidden = policy("Deny", "\"s3:GetObject\"", "");
     set(hidden.replace("bucket/*", "bucket/${s3:ExistingObjectTag/hide}")).await;
     server.get("/bucket/key").await.expect(403, "AccessDenied");
     let condition = "\"StringEquals\": {\"aws:UserAgent\": \"${s3:ExistingObjectTag/hide}\"}";
     set(policy("Deny", "\"s3:GetObject\"", condition)).await;
     server.get("/bucket/key").await.expect(200, "");
-    let named = Call::new("GET", "/bucket/key").header("user-agent", "key");
+    let named = Request::new("GET", "/bucket/key").header("user-agent", "key");
     named.send(&server).await.expect(403, "AccessDenied");
 
-    // By more than a policy can judge in time.
-    let long = |length| Call::new("GET", "/bucket/key").header("user-agent", "a".repeat(length));
+    // A header that is too long to evaluate in bounded time causes a denial.
+    let long = |length| Request::new("GET", "/bucket/key").header("user-agent", "a".repeat(length));
     long(8 << 10).send(&server).await.expect(200, "");
     long((8 << 10) + 1).send(&server).await.expect(403, "AccessDenied");
-    let delete = Call::new("DELETE", "/bucket?policy").header("user-agent", "a".repeat(9 << 10));
+    let delete = Request::new("DELETE", "/bucket?policy").header("user-agent", "a".repeat(9 << 10));
     delete.send(&server).await.expect(204, "");
     long(9 << 10).send(&server).await.expect(200, "");
 }
 
 #[tokio::test]
-async fn copies_are_judged_by_what_is_copied() {
+async fn copy_is_authorised_by_its_source_and_tags() {
     let server = Server::start().await;
-    let put = Call::new("PUT", "/bucket/in/a%20b").header("x-amz-tagging", "secret=yes");
+    let put = Request::new("PUT", "/bucket/in/a%20b").header("x-amz-tagging", "secret=yes");
     put.body("hello").send(&server).await.expect(200, "");
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
     let key = AccessKey(GUEST.to_owned());
-    server.door.store().grant(&guests, &key, Access::ReadWrite).unwrap();
+    server.api.store().grant(&guests, &key, Access::ReadWrite).unwrap();
     let copy = |directive: &str| {
-        let call = Call::new("PUT", "/guests/copy").header("x-amz-copy-source", "/bucket/in/a+b?versionId=null");
-        by_guest(call.header("x-amz-tagging-directive", directive))
+        let request = Request::new("PUT", "/guests/copy").header("x-amz-copy-source", "/bucket/in/a+b?versionId=null");
+        by_guest(request.header("x-amz-tagging-directive", directive))
     };
 
-    // The tags of the source are read as well, unless others take their place.
+    // A copy needs permission to read the source's tags, unless it replaces them.
     let set = async |text: String| server.put("/bucket?policy", text).await.expect(204, "");
     set(policy("Allow", "\"s3:GetObject\"", "")).await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
@@ -377,27 +381,27 @@ async fn copies_are_judged_by_what_is_copied() {
     set(policy("Allow", "[\"s3:GetObject\", \"s3:GetObjectTagging\"]", "")).await;
     copy("COPY").send(&server).await.expect(200, "");
 
-    // The target can refuse tags, and what comes from elsewhere.
-    let refuse = async |action: &str, condition: &str| {
+    // The destination's policy can deny a copy by its tags or by its source.
+    let deny = async |action: &str, condition: &str| {
         let text = policy("Deny", action, condition).replace(":::bucket", ":::guests");
         server.put("/guests?policy", text).await.expect(204, "");
     };
-    refuse("\"s3:PutObjectTagging\"", "").await;
+    deny("\"s3:PutObjectTagging\"", "").await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
     copy("REPLACE").send(&server).await.expect(200, "");
     let secret = "\"StringEquals\": {\"s3:RequestObjectTag/secret\": \"yes\"}";
-    refuse("\"s3:PutObject\"", secret).await;
+    deny("\"s3:PutObject\"", secret).await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
     copy("REPLACE").send(&server).await.expect(200, "");
     let elsewhere = "\"StringNotEquals\": {\"s3:x-amz-copy-source\": \"bucket/in/a b\"}";
-    refuse("\"s3:PutObject\"", elsewhere).await;
+    deny("\"s3:PutObject\"", elsewhere).await;
     copy("COPY").send(&server).await.expect(200, "");
-    refuse("\"s3:PutObject\"", &elsewhere.replace("a b", "a+b")).await;
+    deny("\"s3:PutObject\"", &elsewhere.replace("a b", "a+b")).await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
-async fn forms_say_which_signature_they_have() {
+async fn policy_can_deny_a_form_by_its_signature_version() {
     let server = Server::start().await;
     let document =
         "{\"expiration\": \"2013-05-24T01:00:00Z\", \"conditions\": [{\"bucket\": \"bucket\"}, {\"key\": \"a\"}]}";
@@ -412,15 +416,15 @@ async fn forms_say_which_signature_they_have() {
     ];
     let old = || form(&old, b"hello");
     let new = || signed(&[("key", "a")], "", "hello");
-    let refuse = async |version: &str| {
+    let deny = async |version: &str| {
         let condition = format!("\"StringEquals\": {{\"s3:signatureversion\": \"{version}\"}}");
         let text = policy("Deny", "\"s3:PutObject\"", &condition);
         server.put("/bucket?policy", text).await.expect(204, "");
     };
-    refuse("AWS").await;
+    deny("AWS").await;
     old().send(&server).await.expect(403, "AccessDenied");
     new().send(&server).await.expect(204, "");
-    refuse("AWS4-HMAC-SHA256").await;
+    deny("AWS4-HMAC-SHA256").await;
     old().send(&server).await.expect(204, "");
     new().send(&server).await.expect(403, "AccessDenied");
 }

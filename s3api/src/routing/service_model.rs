@@ -1,90 +1,89 @@
-//! What S3 knows: the headers, parameters and values of its operations, as `service-model.txt` names them.
+//! The headers, parameters and values that S3 defines for each operation, parsed from `service-model.txt`.
 //!
-//! What S3 does not know means nothing to it, so it means nothing here. What it does know must be honoured or refused,
-//! for a client that sends it relies on it.
+//! S3 ignores input that it does not define, and so does this server. Input that S3 defines must be either honoured or
+//! rejected, because a client that sends it relies on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 const FILE: &str = include_str!("service-model.txt");
-/// Parameters that stand in the addresses of operations, but tell none of them from its neighbours: S3 passes over them
-/// where they do not belong.
+/// Parameters in the URIs of operations that do not act as selectors: S3 ignores them in other operations.
 const NOT_SELECTING: [&str; 4] = ["list-type", "select-type", "session", "renameObject"];
 
-static KNOWN: LazyLock<Known> = LazyLock::new(Known::read);
+static MODEL: LazyLock<ServiceModel> = LazyLock::new(ServiceModel::read);
 
 #[derive(Default)]
-struct Known {
-    /// Operations with the headers that they understand, in lower case.
+struct ServiceModel {
+    /// Pairs of an operation and one of its headers, in lower case.
     headers: BTreeSet<(&'static str, &'static str)>,
-    /// Operations with the parameters that they understand.
+    /// Pairs of an operation and one of its query parameters.
     parameters: BTreeSet<(&'static str, &'static str)>,
-    /// Parameters that tell operations apart.
+    /// The parameters that select an operation.
     selectors: BTreeSet<&'static str>,
-    /// The values of the headers that have few.
+    /// The allowed values of the headers that are enumerations.
     values: BTreeMap<&'static str, Vec<&'static str>>,
 }
 
-/// Whether S3 knows the header, which is in lower case, as one of this operation.
+/// Whether S3 defines this header, given in lower case, for the operation.
 pub(super) fn is_header(operation: &str, name: &str) -> bool {
-    KNOWN.headers.contains(&(operation, name))
+    MODEL.headers.contains(&(operation, name))
 }
 
-/// Whether S3 knows the parameter as one of this operation.
+/// Whether S3 defines this parameter for the operation.
 pub(super) fn is_parameter(operation: &str, name: &str) -> bool {
-    KNOWN.parameters.contains(&(operation, name))
+    MODEL.parameters.contains(&(operation, name))
 }
 
 /// Whether the parameter names an operation, such as `acl`.
 pub(crate) fn is_selector(name: &str) -> bool {
-    KNOWN.selectors.contains(name)
+    MODEL.selectors.contains(name)
 }
 
-/// Whether the header can have this value; most can have any.
+/// Whether S3 allows this value for the header. Most headers allow any value.
 pub(super) fn is_value(header: &str, value: &str) -> bool {
-    KNOWN.values.get(header).is_none_or(|values| values.contains(&value))
+    MODEL.values.get(header).is_none_or(|values| values.contains(&value))
 }
 
-/// The headers that an operation understands.
+/// The headers that S3 defines for an operation.
 pub(super) fn headers_of(operation: &str) -> impl Iterator<Item = &'static str> {
-    let all = KNOWN.headers.iter();
+    let all = MODEL.headers.iter();
     all.filter(move |(owner, _)| *owner == operation).map(|(_, name)| *name)
 }
 
-impl Known {
-    fn read() -> Known {
-        let mut known = Known::default();
+impl ServiceModel {
+    fn read() -> ServiceModel {
+        let mut model = ServiceModel::default();
         let mut operation = "";
         for words in lines() {
             match words.as_slice() {
                 ["operation", name, _, address, _] => {
                     operation = name;
-                    known.selectors.extend(selectors(address));
+                    model.selectors.extend(selectors(address));
                 }
-                ["headers", names @ ..] => known.headers.extend(names.iter().map(|name| (operation, *name))),
-                ["parameters", names @ ..] => known.parameters.extend(names.iter().map(|name| (operation, *name))),
+                ["headers", names @ ..] => model.headers.extend(names.iter().map(|name| (operation, *name))),
+                ["parameters", names @ ..] => model.parameters.extend(names.iter().map(|name| (operation, *name))),
                 ["values", header, values @ ..] => {
-                    known.values.insert(header, values.to_vec());
+                    model.values.insert(header, values.to_vec());
                 }
                 _ => {}
             }
         }
-        known.selectors.extend(["uploadId", "partNumber"]);
-        // Buckets that receive logs have it; the model leaves it out.
-        known.values.entry("x-amz-acl").or_default().push("log-delivery-write");
-        known.selectors.retain(|name| !NOT_SELECTING.contains(name));
-        known
+        model.selectors.extend(["uploadId", "partNumber"]);
+        // S3 accepts this canned ACL for buckets that receive logs, but the model omits it.
+        model.values.entry("x-amz-acl").or_default().push("log-delivery-write");
+        model.selectors.retain(|name| !NOT_SELECTING.contains(name));
+        model
     }
 }
 
-/// The names in the query of an address.
+/// The parameter names in the query of an operation's URI.
 fn selectors(address: &'static str) -> impl Iterator<Item = &'static str> {
     let query = address.split_once('?').map_or("", |(_, query)| query);
     let names = query.split('&').filter_map(|pair| pair.split('=').next());
     names.filter(|name| !name.is_empty())
 }
 
-/// The lines of the file as words, without comments; a line that is indented belongs to the one before.
+/// Splits the file into lines of words, without comments. An indented line continues the previous one.
 fn lines() -> Vec<Vec<&'static str>> {
     let mut lines: Vec<Vec<&str>> = Vec::new();
     for line in FILE.lines().filter(|line| !line.starts_with('#')) {
@@ -97,16 +96,16 @@ fn lines() -> Vec<Vec<&'static str>> {
     lines
 }
 
-/// A new version of the file shows here what S3 has learned.
+/// After an update of `service-model.txt`, these tests report the additions to S3.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fault::Code;
+    use crate::http::error::Code;
     use crate::object::STORAGE_CLASSES;
     use crate::routing::operation::{Scope, Support};
     use crate::routing::table::TABLE;
 
-    /// Other names of operations that have a row, and an operation on buckets of another kind.
+    /// Deprecated aliases of operations in the table, and an operation on directory buckets.
     const WITHOUT_ROW: [&str; 5] = [
         "GetBucketLifecycle",
         "GetBucketNotification",
@@ -114,7 +113,7 @@ mod tests {
         "PutBucketNotification",
         "ListDirectoryBuckets",
     ];
-    /// Headers without `x-amz-` are honoured by every operation that knows them.
+    /// The headers without `x-amz-`. Every operation for which S3 defines one honours it.
     const STANDARD_HEADERS: [&str; 13] = [
         "cache-control",
         "content-disposition",
@@ -130,8 +129,8 @@ mod tests {
         "if-unmodified-since",
         "range",
     ];
-    /// Errors about archives and other things that are refused.
-    const ERRORS_OF_REFUSED: [&str; 7] = [
+    /// The errors of unsupported features, such as archives.
+    const UNSUPPORTED_ERRORS: [&str; 7] = [
         "EncryptionTypeMismatch",
         "IdempotencyParameterMismatch",
         "InvalidObjectState",
@@ -140,8 +139,8 @@ mod tests {
         "ObjectNotInActiveTierError",
         "TooManyParts",
     ];
-    /// Storage classes of buckets that are not ordinary ones.
-    const CLASSES_ELSEWHERE: [&str; 7] = [
+    /// The storage classes that general purpose buckets do not have.
+    const UNSUPPORTED_CLASSES: [&str; 7] = [
         "OUTPOSTS",
         "SNOW",
         "EXPRESS_ONEZONE",
@@ -162,7 +161,7 @@ mod tests {
                 continue;
             }
             let row = TABLE.iter().find(|row| row.name == *name);
-            let row = row.unwrap_or_else(|| panic!("S3 has learned {name}, so it needs a row in the table"));
+            let row = row.unwrap_or_else(|| panic!("the S3 operation {name} has no row in the table"));
             let scope = match address.split('?').next() {
                 Some("/") => Scope::Service,
                 Some("/{Bucket}") => Scope::Bucket,
@@ -170,16 +169,20 @@ mod tests {
             };
             assert_eq!((row.method, row.scope), (*method, scope), "{name}");
             for selector in selectors(address).filter(|selector| *selector != "select-type") {
-                assert!(row.knows_parameter(selector), "{name} is selected by {selector}");
+                assert!(row.supports_parameter(selector), "{name} is selected by {selector}");
             }
             found += 1;
         }
         let others = TABLE.iter().filter(|row| row.name != "PostObject");
-        assert_eq!(found, others.count(), "a row is about no operation of S3");
+        assert_eq!(
+            found,
+            others.count(),
+            "the table has a row for an operation that S3 does not define"
+        );
     }
 
     #[test]
-    fn rows_name_what_s3_knows() {
+    fn rows_list_only_parameters_and_headers_that_s3_defines() {
         for row in TABLE.iter().filter(|row| row.name != "PostObject") {
             for name in row.parameters {
                 let ours = (row.name, *name) == ("ListParts", "encoding-type");
@@ -188,8 +191,8 @@ mod tests {
             for name in row.headers.iter().copied().flatten() {
                 assert!(is_header(row.name, name), "{}: {name}", row.name);
             }
-            let works = matches!(row.support, Support::Full(_));
-            for name in headers_of(row.name).filter(|name| works && !name.starts_with("x-amz-")) {
+            let is_implemented = matches!(row.support, Support::Full(_));
+            for name in headers_of(row.name).filter(|name| is_implemented && !name.starts_with("x-amz-")) {
                 assert!(STANDARD_HEADERS.contains(&name), "{}: {name} is new", row.name);
             }
         }
@@ -203,15 +206,15 @@ mod tests {
             };
             let code = Code::ALL.iter().find(|code| code.name() == *name);
             let ours = code.map(|code| code.status().as_u16().to_string());
-            let expected = (!ERRORS_OF_REFUSED.contains(name)).then(|| (*status).to_owned());
+            let expected = (!UNSUPPORTED_ERRORS.contains(name)).then(|| (*status).to_owned());
             assert_eq!(ours, expected, "{name}");
         }
     }
 
     #[test]
     fn storage_classes_are_those_of_s3() {
-        let mut ours = [STORAGE_CLASSES.as_slice(), CLASSES_ELSEWHERE.as_slice()].concat();
-        let mut theirs = KNOWN.values["x-amz-storage-class"].clone();
+        let mut ours = [STORAGE_CLASSES.as_slice(), UNSUPPORTED_CLASSES.as_slice()].concat();
+        let mut theirs = MODEL.values["x-amz-storage-class"].clone();
         ours.sort_unstable();
         theirs.sort_unstable();
         assert_eq!(ours, theirs);

@@ -1,16 +1,16 @@
-//! Requests of pages of other sites: what browsers are told about who may have the answers.
+//! CORS: preflight requests, and the headers that let a browser share a response with another origin.
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, VARY};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode, Uri};
 
 use crate::error::StoreError;
-use crate::http::answer::Answer;
-use crate::http::fault::{Code, Fault};
+use crate::http::error::{Code, S3Error};
+use crate::http::response::S3Response;
 use crate::http::uri::Target;
 use crate::reads::offline;
-use crate::s3::door::Door;
-use crate::settings::cors::PageRequest;
+use crate::s3::server::ServerState;
+use crate::settings::cors::CorsRequest;
 use crate::store::ObjectStore;
 
 /// Marks a response from a bucket with CORS rules, whether or not the request had an `Origin`. Otherwise a cache could serve a
@@ -19,11 +19,11 @@ pub(super) fn vary_by_origin(headers: &mut HeaderMap) {
     headers.insert(VARY, HeaderValue::from_static("Origin"));
 }
 
-impl<S: ObjectStore> Door<S> {
+impl<S: ObjectStore> ServerState<S> {
     /// Whether the bucket of a request has CORS rules, if the request failed before its bucket was looked up.
-    pub(super) async fn has_cors_after(&self, fault: &Fault, uri: Uri, host: Option<HeaderValue>) -> bool {
+    pub(super) async fn has_cors_after(&self, error: &S3Error, uri: Uri, host: Option<HeaderValue>) -> bool {
         // A second lookup would fail in the same way.
-        if [Code::NoSuchBucket, Code::ServiceUnavailable, Code::InternalError].contains(&fault.code) {
+        if [Code::NoSuchBucket, Code::ServiceUnavailable, Code::InternalError].contains(&error.code) {
             return false;
         }
         let (mut parts, ()) = Request::new(()).into_parts();
@@ -31,30 +31,37 @@ impl<S: ObjectStore> Door<S> {
         parts.headers.extend(host.map(|host| (HOST, host)));
         let rules = async {
             let bucket = self.store.bucket(self.target(&parts).ok()?.bucket()?).await.ok()?;
-            self.page_rules(&bucket).await.ok()?
+            self.cors_rules(&bucket).await.ok()?
         };
         rules.await.is_some()
     }
 
-    /// The headers that let a page have the answer to its request. Where the rules cannot be had, it may not.
-    pub(super) async fn allowed_to_page(&self, page: &PageRequest, target: &Target) -> Option<HeaderMap> {
+    /// The CORS headers for a response. If the rules cannot be read, there are none, so the browser blocks the
+    /// response.
+    pub(super) async fn cors_headers(&self, cors_request: &CorsRequest, target: &Target) -> Option<HeaderMap> {
         let name = target.bucket()?;
-        let rules = async { self.page_rules(&self.store.bucket(name).await.ok()?).await.ok()? };
-        offline::scope(vec![name.clone()], Box::pin(rules)).await?.allow(page)
+        let rules = async { self.cors_rules(&self.store.bucket(name).await.ok()?).await.ok()? };
+        offline::scope(vec![name.clone()], Box::pin(rules))
+            .await?
+            .allow(cors_request)
     }
 
-    /// Answers a browser that asks whether a page may send a request. Nobody signs such a question.
-    pub(super) async fn preflight(&self, parts: &Parts, target: Result<Target, Fault>) -> Result<Answer, Fault> {
+    /// Handles a CORS preflight request. These are never signed.
+    pub(super) async fn preflight(
+        &self,
+        parts: &Parts,
+        target: Result<Target, S3Error>,
+    ) -> Result<S3Response, S3Error> {
         let insufficient = |header: &str| {
             let text = format!("Insufficient information. {header} request header needed.");
-            Fault::with(Code::BadRequest, text)
+            S3Error::with(Code::BadRequest, text)
         };
-        let page = PageRequest::of(&parts.method, &parts.headers).ok_or_else(|| insufficient("Origin"))?;
+        let cors_request = CorsRequest::of(&parts.method, &parts.headers).ok_or_else(|| insufficient("Origin"))?;
         let target = target?;
         let forbidden = |text: &'static str| {
             let kind = if target.key().is_some() { "OBJECT" } else { "BUCKET" };
-            let fault = Fault::with(Code::AccessForbidden, text).field("Method", &page.method);
-            fault.field("ResourceType", kind)
+            let error = S3Error::with(Code::AccessForbidden, text).field("Method", &cors_request.method);
+            error.field("ResourceType", kind)
         };
         let name = target
             .bucket()
@@ -63,21 +70,21 @@ impl<S: ObjectStore> Door<S> {
             Err(StoreError::NoSuchBucket) => return Err(forbidden("CORSResponse: Bucket not found")),
             found => found?,
         };
-        let rules = self.page_rules(&bucket).await?;
+        let rules = self.cors_rules(&bucket).await?;
         let rules = rules.ok_or_else(|| forbidden("CORSResponse: CORS is not enabled for this bucket."))?;
-        if page.method == parts.method.as_str() {
+        if cors_request.method == parts.method.as_str() {
             return Err(insufficient("Access-Control-Request-Method"));
         }
-        let headers = rules.allow(&page).ok_or_else(|| {
+        let headers = rules.allow(&cors_request).ok_or_else(|| {
             forbidden(
                 "CORSResponse: This CORS request is not allowed. This is usually because the evalution of Origin, request \
                  method / Access-Control-Request-Method or Access-Control-Request-Headers are not whitelisted by the \
                  resource's CORS spec.",
             )
         })?;
-        Ok(Answer {
+        Ok(S3Response {
             headers,
-            ..Answer::empty(StatusCode::OK)
+            ..S3Response::empty(StatusCode::OK)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Errors as S3 names them: code, status, message, and the extra fields some of them carry.
+//! S3 error responses: the code, status and message, and the extra fields of some errors.
 
 use std::borrow::Cow;
 
@@ -10,21 +10,21 @@ use crate::object::version::VERSION_ID;
 /// The response header that is `true` if the request addressed, created or removed a delete marker.
 pub(crate) const DELETE_MARKER: &str = "x-amz-delete-marker";
 
-/// An error on its way to the client.
+/// An error that is returned to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct S3Error {
     pub(crate) code: Code,
     pub(crate) message: Cow<'static, str>,
-    /// Further elements of the error document.
+    /// Additional elements of the error document.
     pub(crate) fields: Vec<(&'static str, String)>,
-    /// Headers of the answer.
+    /// Additional response headers.
     pub(crate) headers: Vec<(&'static str, String)>,
-    /// What the operator should know and the client should not.
+    /// An internal cause, which is logged but never sent to the client.
     pub(crate) detail: Option<String>,
 }
 
-/// Declares the codes with their name, status and usual message in one table; three matches over seventy codes would drift
-/// apart.
+/// Declares the codes with their name, status and default message in one table; three matches over seventy codes would
+/// drift apart.
 macro_rules! codes {
     ($($name:ident, $status:ident, $message:literal;)*) => {
         /// The error codes of S3 and K2V that we use.
@@ -32,21 +32,21 @@ macro_rules! codes {
         pub(crate) enum Code { $($name,)* }
 
         impl Code {
-            /// All of them.
+            /// All codes.
             #[cfg(test)]
             pub(crate) const ALL: &[Code] = &[$(Code::$name,)*];
 
-            /// The code as it stands in the error document.
+            /// The name of the code in the error document.
             pub(crate) fn name(self) -> &'static str {
-                match self { $(Code::$name => as_written(stringify!($name)),)* }
+                match self { $(Code::$name => wire_name(stringify!($name)),)* }
             }
 
-            /// The status that goes with it.
+            /// The HTTP status of the code.
             pub(crate) fn status(self) -> StatusCode {
                 match self { $(Code::$name => StatusCode::$status,)* }
             }
 
-            /// What it usually says.
+            /// The default message.
             fn message(self) -> &'static str {
                 match self { $(Code::$name => $message,)* }
             }
@@ -139,23 +139,23 @@ codes! {
     XAmzContentSHA256Mismatch, BAD_REQUEST, "The provided 'x-amz-content-sha256' header does not match what was computed.";
 }
 
-/// One code has a dot, which no name in a program can have.
-fn as_written(name: &'static str) -> &'static str {
+/// Converts a variant name to its error code. One code contains a dot, which a Rust identifier cannot.
+fn wire_name(name: &'static str) -> &'static str {
     match name {
         "KmsNotFoundException" => "KMS.NotFoundException",
         _ => name,
     }
 }
 
-impl Fault {
-    /// The usual error of that code.
-    pub(crate) fn new(code: Code) -> Fault {
-        Fault::with(code, code.message())
+impl S3Error {
+    /// Creates an error with the default message of its code.
+    pub(crate) fn new(code: Code) -> S3Error {
+        S3Error::with(code, code.message())
     }
 
-    /// An error with a message of its own.
-    pub(crate) fn with(code: Code, message: impl Into<Cow<'static, str>>) -> Fault {
-        Fault {
+    /// Creates an error with a custom message.
+    pub(crate) fn with(code: Code, message: impl Into<Cow<'static, str>>) -> S3Error {
+        S3Error {
             code,
             message: message.into(),
             fields: Vec::new(),
@@ -164,115 +164,118 @@ impl Fault {
         }
     }
 
-    /// A refusal of something that changes what the request means.
-    pub(crate) fn not_implemented(what: &str) -> Fault {
-        Fault::with(Code::NotImplemented, format!("{what} is not implemented."))
+    /// Creates a `NotImplemented` error for a feature that cannot be ignored because it changes the meaning of the
+    /// request.
+    pub(crate) fn not_implemented(what: &str) -> S3Error {
+        S3Error::with(Code::NotImplemented, format!("{what} is not implemented."))
     }
 
-    /// An argument that cannot be.
-    pub(crate) fn argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> Fault {
-        let fault = Fault::with(Code::InvalidArgument, message);
-        fault.field("ArgumentName", name).field("ArgumentValue", value)
+    /// Creates an `InvalidArgument` error with the name and value of the argument.
+    pub(crate) fn argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> S3Error {
+        let error = S3Error::with(Code::InvalidArgument, message);
+        error.field("ArgumentName", name).field("ArgumentValue", value)
     }
 
     /// Adds an element to the error document.
     #[must_use]
-    pub(crate) fn field(mut self, name: &'static str, value: impl Into<String>) -> Fault {
+    pub(crate) fn field(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
         self.fields.push((name, value.into()));
         self
     }
 
-    /// Adds a header to the answer.
+    /// Adds a response header.
     #[must_use]
-    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Fault {
+    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
         self.headers.push((name, value.into()));
         self
     }
 }
 
-impl From<Code> for Fault {
-    fn from(code: Code) -> Fault {
-        Fault::new(code)
+impl From<Code> for S3Error {
+    fn from(code: Code) -> S3Error {
+        S3Error::new(code)
     }
 }
 
-impl From<StoreError> for Fault {
-    fn from(error: StoreError) -> Fault {
+impl From<StoreError> for S3Error {
+    fn from(error: StoreError) -> S3Error {
         match error {
             StoreError::NoSuchBucket => Code::NoSuchBucket.into(),
             StoreError::NoSuchKey => Code::NoSuchKey.into(),
             StoreError::NoSuchUpload => Code::NoSuchUpload.into(),
             StoreError::NoSuchAnnotation => Code::NoSuchAnnotation.into(),
             StoreError::NoSuchVersion => Code::NoSuchVersion.into(),
-            StoreError::DeleteMarker { version, .. } => Fault::new(Code::NoSuchKey)
+            StoreError::DeleteMarker { version, .. } => S3Error::new(Code::NoSuchKey)
                 .header(DELETE_MARKER, "true")
                 .header(VERSION_ID, version.as_str()),
-            StoreError::ObjectLocked => Fault::with(
+            StoreError::ObjectLocked => S3Error::with(
                 Code::AccessDenied,
                 "Access Denied because object protected by object lock.",
             ),
-            StoreError::InvalidBucketState(text) => Fault::with(Code::InvalidBucketState, text),
+            StoreError::InvalidBucketState(text) => S3Error::with(Code::InvalidBucketState, text),
             StoreError::InvalidVersionId => {
-                Fault::with(Code::InvalidArgument, "Invalid version id specified").field("ArgumentName", "versionId")
+                S3Error::with(Code::InvalidArgument, "Invalid version id specified").field("ArgumentName", "versionId")
             }
             StoreError::TooManyAnnotations => Code::AnnotationLimitExceeded.into(),
             StoreError::BucketAlreadyOwnedByYou => Code::BucketAlreadyOwnedByYou.into(),
             StoreError::BucketAlreadyExists => Code::BucketAlreadyExists.into(),
             StoreError::BucketNotEmpty => Code::BucketNotEmpty.into(),
-            StoreError::InvalidPart { number } => Fault::new(Code::InvalidPart).field("PartNumber", number.to_string()),
+            StoreError::InvalidPart { number } => {
+                S3Error::new(Code::InvalidPart).field("PartNumber", number.to_string())
+            }
             StoreError::InvalidPartOrder => Code::InvalidPartOrder.into(),
-            StoreError::EntityTooSmall { number, size } => Fault::new(Code::EntityTooSmall)
+            StoreError::EntityTooSmall { number, size } => S3Error::new(Code::EntityTooSmall)
                 .field("PartNumber", number.to_string())
                 .field("ProposedSize", size.to_string())
                 .field("MinSizeAllowed", crate::object::PART_MIN_BYTES.to_string()),
             StoreError::EntityTooLarge => Code::EntityTooLarge.into(),
-            StoreError::InvalidRequest(text) => Fault::with(Code::InvalidRequest, text),
+            StoreError::InvalidRequest(text) => S3Error::with(Code::InvalidRequest, text),
             StoreError::BadDigest => Code::BadDigest.into(),
             StoreError::PreconditionFailed => Code::PreconditionFailed.into(),
             StoreError::ConditionalConflict => Code::ConditionalRequestConflict.into(),
-            StoreError::OutcomeUnknown => Fault::with(
+            StoreError::OutcomeUnknown => S3Error::with(
                 Code::ServiceUnavailable,
                 "The operation may or may not have taken effect. Please try again.",
             ),
             StoreError::SlowDown => Code::SlowDown.into(),
-            StoreError::Unavailable(text) => Fault::with(Code::ServiceUnavailable, text),
-            StoreError::StorageFull => Fault::with(
+            StoreError::Unavailable(text) => S3Error::with(Code::ServiceUnavailable, text),
+            StoreError::StorageFull => S3Error::with(
                 Code::ServiceUnavailable,
                 "No space is left for new data. Reads and deletes are still available.",
             ),
-            StoreError::QuotaExceeded(exceeded) => Fault::with(
+            StoreError::QuotaExceeded(exceeded) => S3Error::with(
                 Code::QuotaExceeded,
                 format!("The bucket quota has been exceeded: {exceeded}."),
             ),
             StoreError::Body(error) => error.into(),
-            StoreError::Internal(text) => Fault {
+            StoreError::Internal(text) => S3Error {
                 detail: Some(text),
-                ..Fault::new(Code::InternalError)
+                ..S3Error::new(Code::InternalError)
             },
         }
     }
 }
 
-impl From<BodyError> for Fault {
-    fn from(error: BodyError) -> Fault {
+impl From<BodyError> for S3Error {
+    fn from(error: BodyError) -> S3Error {
         let text = error.to_string();
         match error {
             BodyError::Incomplete | BodyError::TooLong => Code::IncompleteBody.into(),
-            BodyError::Disconnected(_) => Fault::with(Code::IncompleteBody, text),
+            BodyError::Disconnected(_) => S3Error::with(Code::IncompleteBody, text),
             BodyError::TooLarge => Code::EntityTooLarge.into(),
             BodyError::Md5Mismatch | BodyError::ChecksumMismatch(_) | BodyError::AddressMismatch(_) => {
-                Fault::with(Code::BadDigest, capital(&text))
+                S3Error::with(Code::BadDigest, to_sentence(&text))
             }
             BodyError::PayloadHashMismatch => Code::XAmzContentSHA256Mismatch.into(),
             BodyError::ChunkSignatureMismatch => Code::SignatureDoesNotMatch.into(),
-            BodyError::Malformed(_) => Fault::with(Code::InvalidRequest, capital(&text)),
+            BodyError::Malformed(_) => S3Error::with(Code::InvalidRequest, to_sentence(&text)),
             BodyError::TimedOut => Code::RequestTimeout.into(),
-            BodyError::Source(_) => Fault::with(Code::ServiceUnavailable, capital(&text)),
+            BodyError::Source(_) => S3Error::with(Code::ServiceUnavailable, to_sentence(&text)),
         }
     }
 }
 
-fn capital(text: &str) -> String {
+fn to_sentence(text: &str) -> String {
     let mut chars = text.chars();
     chars
         .next()
@@ -285,8 +288,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_outcome_is_neither_success_nor_a_failed_condition() {
-        let status = |error: StoreError| Fault::from(error).code.status().as_u16();
+    fn unknown_outcome_is_503_unlike_a_failed_condition() {
+        let status = |error: StoreError| S3Error::from(error).code.status().as_u16();
         assert_eq!(status(StoreError::PreconditionFailed), 412);
         assert_eq!(status(StoreError::ConditionalConflict), 409);
         assert_eq!(status(StoreError::OutcomeUnknown), 503);
@@ -296,12 +299,12 @@ mod tests {
     }
 
     #[test]
-    fn internal_errors_are_not_told_to_clients() {
-        let fault = Fault::from(StoreError::Internal("row 7 is torn".to_owned()));
+    fn internal_error_details_are_hidden_from_clients() {
+        let error = S3Error::from(StoreError::Internal("row 7 is torn".to_owned()));
         assert_eq!(
-            (fault.code, fault.detail.as_deref()),
+            (error.code, error.detail.as_deref()),
             (Code::InternalError, Some("row 7 is torn"))
         );
-        assert!(!fault.message.contains("row 7"));
+        assert!(!error.message.contains("row 7"));
     }
 }

@@ -1,12 +1,12 @@
-//! Access control lists of buckets and objects, and ownership controls, which switch them off.
+//! Access control lists (ACLs) of buckets and objects, and the ownership controls that disable them.
 
-use super::access::{anonymous, by_guest, guest, with_acl, xml};
-use crate::common::{Call, GUEST, KEY, Server};
+use super::policies::{anonymous, by_guest, guest, with_acl, xml};
+use crate::common::{GUEST, KEY, Request, Server};
 
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 #[tokio::test]
-async fn files_are_published_one_by_one() {
+async fn object_acl_publishes_only_that_object() {
     let server = Server::start().await;
     with_acl("PUT", "/bucket/public", "public-read")
         .send(&server)
@@ -28,9 +28,9 @@ async fn files_are_published_one_by_one() {
     assert_eq!(shown.elements("Permission"), ["READ", "FULL_CONTROL"]);
     assert_eq!(shown.element("URI").as_deref(), Some(ALL_USERS));
 
-    // A copy is private unless it says otherwise; so is what replaces the object.
-    let copy = |call: Call| call.header("x-amz-copy-source", "/bucket/public");
-    copy(Call::new("PUT", "/bucket/copy"))
+    // A copy or an overwrite is private unless the request sets an ACL.
+    let copy = |request: Request| request.header("x-amz-copy-source", "/bucket/public");
+    copy(Request::new("PUT", "/bucket/copy"))
         .send(&server)
         .await
         .expect(200, "");
@@ -67,9 +67,9 @@ async fn files_are_published_one_by_one() {
 }
 
 #[tokio::test]
-async fn grants_come_in_headers_and_documents() {
+async fn grants_are_accepted_in_headers_and_documents() {
     let server = Server::start().await;
-    let grant = |header: &str, to: &str| Call::new("PUT", "/bucket/key").body("hello").header(header, to);
+    let grant = |header: &str, to: &str| Request::new("PUT", "/bucket/key").body("hello").header(header, to);
     let id = format!("id=\"{GUEST}\"");
     grant("x-amz-grant-read", &id).send(&server).await.expect(200, "");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
@@ -84,7 +84,7 @@ async fn grants_come_in_headers_and_documents() {
     let shown = guest(&server, "GET", "/bucket/key?acl").await;
     assert_eq!(shown.elements("Permission"), ["FULL_CONTROL", "FULL_CONTROL"]);
 
-    // What is shown can be sent back, changed or not.
+    // The returned document is valid input, with or without changes.
     let shown = shown.text();
     server.put("/bucket/key?acl", shown.clone()).await.expect(200, "");
     assert_eq!(server.get("/bucket/key?acl").await.text(), shown);
@@ -96,14 +96,14 @@ async fn grants_come_in_headers_and_documents() {
         .await
         .expect(403, "AccessDenied");
     anonymous(&server, "GET", "/bucket/key?acl").await.expect(200, "");
-    let by_nobody = shown.replace(&format!("<Owner><ID>{KEY}"), "<Owner><ID>somebody");
+    let wrong_owner = shown.replace(&format!("<Owner><ID>{KEY}"), "<Owner><ID>somebody");
     server
-        .put("/bucket/key?acl", by_nobody)
+        .put("/bucket/key?acl", wrong_owner)
         .await
         .expect(403, "AccessDenied");
-    let nobody = shown.replace(GUEST, "nobody");
+    let unknown_grantee = shown.replace(GUEST, "nobody");
     server
-        .put("/bucket/key?acl", nobody)
+        .put("/bucket/key?acl", unknown_grantee)
         .await
         .expect(400, "InvalidArgument");
     server
@@ -125,7 +125,7 @@ async fn grants_come_in_headers_and_documents() {
             "UnresolvableGrantByEmailAddress",
         ),
         ("x-amz-acl", "publik", "InvalidArgument"),
-        // A policy that denies `public-read` would not see it.
+        // A policy that denies `public-read` would not match this spelling.
         ("x-amz-acl", "Public-Read", "InvalidArgument"),
     ] {
         grant(header, to).send(&server).await.expect(400, code);
@@ -148,7 +148,7 @@ async fn grants_come_in_headers_and_documents() {
 }
 
 #[tokio::test]
-async fn buckets_have_lists_of_their_own() {
+async fn bucket_acl_is_independent_of_object_acls() {
     let server = Server::start().await;
     with_acl("PUT", "/public", "public-read")
         .body("")
@@ -167,7 +167,7 @@ async fn buckets_have_lists_of_their_own() {
         .await
         .expect(403, "AccessDenied");
     server.get("/public/key").await.expect(200, "");
-    // Who writes an object says who else may read it.
+    // A writer can set the ACL with the PUT, but not afterwards.
     let shown = with_acl("PUT", "/public/shown", "public-read").anonymous();
     shown.send(&server).await.expect(200, "");
     anonymous(&server, "GET", "/public/shown").await.expect(200, "");
@@ -185,10 +185,10 @@ async fn buckets_have_lists_of_their_own() {
 }
 
 #[tokio::test]
-async fn creating_a_bucket_again_goes_by_its_rules() {
+async fn recreating_a_bucket_obeys_its_policy_and_public_access_block() {
     let server = Server::start().await;
     let again = || with_acl("PUT", "/bucket", "public-read").body("");
-    let enforced = || Call::new("PUT", "/bucket").header("x-amz-object-ownership", "BucketOwnerEnforced");
+    let enforced = || Request::new("PUT", "/bucket").header("x-amz-object-ownership", "BucketOwnerEnforced");
     let policy = |action| {
         format!(
             "{{\"Version\": \"2012-10-17\", \"Statement\": {{\"Effect\": \"Deny\", \"Principal\": \"*\",
@@ -213,7 +213,7 @@ async fn creating_a_bucket_again_goes_by_its_rules() {
 }
 
 #[tokio::test]
-async fn lists_can_be_switched_off() {
+async fn bucket_owner_enforced_disables_acls() {
     let server = Server::start().await;
     let rule = |value| {
         xml(
@@ -258,8 +258,8 @@ async fn lists_can_be_switched_off() {
     for path in ["/bucket/key", "/bucket/key?acl", "/bucket?acl"] {
         let body = if path.ends_with("acl") { "" } else { "hello" };
         for acl in ["public-read", "private"] {
-            let call = with_acl("PUT", path, acl).body(body);
-            call.send(&server).await.expect(400, "AccessControlListNotSupported");
+            let request = with_acl("PUT", path, acl).body(body);
+            request.send(&server).await.expect(400, "AccessControlListNotSupported");
         }
     }
     with_acl("PUT", "/bucket/key", "bucket-owner-full-control")
@@ -290,9 +290,9 @@ async fn lists_can_be_switched_off() {
     assert_eq!(set.element("ObjectOwnership").as_deref(), Some("BucketOwnerEnforced"));
 }
 
-/// The guest may write, and read nothing but what is its own.
+/// The guest may write objects, but may read only those that it owns.
 #[tokio::test]
-async fn ownership_controls_say_whose_objects_are() {
+async fn ownership_controls_determine_the_object_owner() {
     const FULL: &str = "bucket-owner-full-control";
     let server = Server::start().await;
     let policy = "{\"Version\": \"2012-10-17\", \"Statement\": {\"Effect\": \"Allow\", \"Principal\": \"*\", \
@@ -315,7 +315,7 @@ async fn ownership_controls_say_whose_objects_are() {
         put.expect(200, "");
         let shown = server.get("/bucket/key?acl").await;
         assert_eq!(shown.element("ID").as_deref(), Some(owner), "{ownership} {acl}");
-        // The owner of the bucket keeps its rights.
+        // The bucket owner keeps its permissions.
         server.get("/bucket/key").await.expect(200, "");
         anonymous(&server, "GET", "/bucket/key")
             .await
@@ -340,6 +340,6 @@ async fn ownership_controls_say_whose_objects_are() {
     let publish = by_guest(with_acl("PUT", "/bucket/key?acl", "public-read").body(""));
     publish.send(&server).await.expect(200, "");
     anonymous(&server, "GET", "/bucket/key").await.expect(200, "");
-    // It still belongs to who wrote it.
+    // The writer still owns the object.
     guest(&server, "GET", "/bucket/key?acl").await.expect(200, "");
 }

@@ -1,16 +1,16 @@
-//! Changes of settings that cannot be changed yet. Those that ask for what is so already succeed, as on S3: programs send
-//! them unasked. Nothing is stored, so the answer must be true without it.
+//! Writes to bucket settings that are not supported. A request that would change nothing succeeds, as on S3, because
+//! some clients send one automatically. Nothing is stored, so any other request fails with `NotImplemented`.
 
 use hyper::StatusCode;
 
-use crate::http::answer::Answer;
-use crate::http::fault::Fault;
+use crate::http::error::S3Error;
+use crate::http::response::S3Response;
 use crate::http::xml::schema::{choice, group, opaque};
 use crate::http::xml::{self, Schema};
 use crate::routing::operation::Operation;
-use crate::s3::call::Call;
-use crate::s3::door::Door;
 use crate::s3::ops::action;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
 const STATUS: Schema = choice("Status", &["Enabled", "Suspended"]).required();
@@ -21,25 +21,28 @@ const PAYMENT: Schema = group(
 );
 const LOGGING: Schema = group("BucketLoggingStatus", &[opaque("LoggingEnabled")]);
 
-pub(crate) async fn answer<S: ObjectStore>(
-    door: &Door<S>,
+pub(crate) async fn handle<S: ObjectStore>(
+    server: &ServerState<S>,
     operation: &'static Operation,
-    call: Call,
-) -> Result<Answer, Fault> {
-    call.bucket(door, action(operation)).await?;
+    request: S3Request,
+) -> Result<S3Response, S3Error> {
+    request.authorize(server, action(operation)).await?;
     if operation.method == "DELETE" {
-        return Ok(Answer::empty(StatusCode::NO_CONTENT));
+        return Ok(S3Response::empty(StatusCode::NO_CONTENT));
     }
-    let document = call.body.document(&call.headers, door.config.xml_max_bytes).await?;
-    if !is_so(operation.name, &document)? {
+    let document = request
+        .body
+        .document(&request.headers, server.config.xml_max_bytes)
+        .await?;
+    if !is_unchanged(operation.name, &document)? {
         let what = format!("Changing this setting with {}", operation.name);
-        return Err(Fault::not_implemented(&what));
+        return Err(S3Error::not_implemented(&what));
     }
-    Ok(Answer::empty(StatusCode::OK))
+    Ok(S3Response::empty(StatusCode::OK))
 }
 
-/// Whether the document describes the settings of the bucket as they are.
-fn is_so(operation: &str, document: &[u8]) -> Result<bool, Fault> {
+/// Whether the document specifies the value that every bucket already has.
+fn is_unchanged(operation: &str, document: &[u8]) -> Result<bool, S3Error> {
     Ok(match operation {
         "PutBucketAccelerateConfiguration" => xml::read(document, &ACCELERATE)?.text("Status") == Some("Suspended"),
         "PutBucketRequestPayment" => xml::read(document, &PAYMENT)?.text("Payer") == Some("BucketOwner"),

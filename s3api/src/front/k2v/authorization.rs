@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::input::invalid;
 use super::route::partition_resource;
-use crate::auth::source::Arrival;
+use crate::auth::source::UnreadBody;
 use crate::bucket::{Action, BucketInfo};
-use crate::http::fault::{Code, Fault};
-use crate::s3::call::Call;
-use crate::s3::door::Door;
-use crate::s3::gate::Gate;
+use crate::http::error::{Code, S3Error};
+use crate::s3::authorizer::Authorizer;
+use crate::s3::request::S3Request;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
 /// What a request does with items.
@@ -47,33 +47,36 @@ impl Permission {
 
 /// Returns the bucket if the caller has the permission for the path of the request.
 pub(super) async fn authorize<S: ObjectStore>(
-    door: &Door<S>,
-    call: &Call,
+    server: &ServerState<S>,
+    request: &S3Request,
     permission: Permission,
-) -> Result<BucketInfo, Fault> {
-    let gate = call.gate(door).await?;
-    gate.require_grant(permission.action(), permission.grant(), call.target.key())?;
-    Ok(gate.bucket)
+) -> Result<BucketInfo, S3Error> {
+    let authorizer = request.authorizer(server).await?;
+    authorizer.require_grant(permission.action(), permission.grant(), request.target.key())?;
+    Ok(authorizer.bucket)
 }
 
 /// A batch request whose caller has the grant, but whose entries have not been authorised yet.
-pub(super) struct BatchGate<'c>(Gate<'c>);
+pub(super) struct BatchAuthorizer<'c>(Authorizer<'c>);
 
-impl<'c> BatchGate<'c> {
+impl<'c> BatchAuthorizer<'c> {
     /// Rejects a caller without the grant, before the body is read.
     pub(super) async fn new<S: ObjectStore>(
-        door: &Door<S>,
-        call: &'c Call,
+        server: &ServerState<S>,
+        request: &'c S3Request,
         grant: Action,
-    ) -> Result<BatchGate<'c>, Fault> {
-        let gate = call.gate(door).await?;
+    ) -> Result<BatchAuthorizer<'c>, S3Error> {
+        let authorizer = request.authorizer(server).await?;
         // No policy has an action with the name of a batch operation.
-        gate.require_grant(call.body.intake.notes.operation_name(), grant, None)?;
-        Ok(BatchGate(gate))
+        authorizer.require_grant(request.body.raw_body.details.operation_name(), grant, None)?;
+        Ok(BatchAuthorizer(authorizer))
     }
 
     /// Returns the bucket if the caller has every permission for its partition key.
-    pub(super) fn authorize<'p>(self, needs: impl Iterator<Item = (Permission, &'p str)>) -> Result<BucketInfo, Fault> {
+    pub(super) fn authorize<'p>(
+        self,
+        needs: impl Iterator<Item = (Permission, &'p str)>,
+    ) -> Result<BucketInfo, S3Error> {
         if self.0.rules().known_policy().is_some() {
             for (permission, partition) in needs.collect::<BTreeSet<_>>() {
                 let resource = partition_resource(partition)?;
@@ -85,11 +88,11 @@ impl<'c> BatchGate<'c> {
     }
 }
 
-/// Reads a body that was taken from `call`. It counts against the memory limit for request bodies until it is dropped.
-pub(super) async fn read_body(body: Arrival, call: &Call, limit_bytes: usize) -> Result<Bytes, Fault> {
-    let read = body.document(&call.headers, limit_bytes as u64).await;
-    read.map_err(|fault| match fault.code == Code::MaxMessageLengthExceeded {
+/// Reads a body that was taken from `request`. It counts against the memory limit for request bodies until it is dropped.
+pub(super) async fn read_body(body: UnreadBody, request: &S3Request, limit_bytes: usize) -> Result<Bytes, S3Error> {
+    let read = body.document(&request.headers, limit_bytes as u64).await;
+    read.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
         true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
-        false => fault,
+        false => error,
     })
 }

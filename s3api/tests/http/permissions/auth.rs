@@ -1,27 +1,27 @@
-//! Who may come in, and what those hear who may not.
+//! Authentication, and the error for each way in which it can fail.
 
-use crate::common::{Answer, Call, GUEST, Server};
+use crate::common::{GUEST, Request, Response, Server};
 use trellis_s3api::bucket::{Access, AccessKey, BucketName};
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 
 #[tokio::test]
-async fn each_mistake_has_its_name() {
+async fn each_authentication_failure_has_its_error_code() {
     let server = Server::start().await;
-    let get = || Call::new("GET", "/bucket");
+    let get = || Request::new("GET", "/bucket");
     get().send(&server).await.expect(200, "");
     get().anonymous().send(&server).await.expect(403, "AccessDenied");
     get()
-        .with(|call| call.secret.push('x'))
+        .with(|request| request.secret.push('x'))
         .send(&server)
         .await
         .expect(403, "SignatureDoesNotMatch");
     get()
-        .with(|call| call.key = "nobody".to_owned())
+        .with(|request| request.key = "nobody".to_owned())
         .send(&server)
         .await
         .expect(403, "InvalidAccessKeyId");
     let wrong_region = get()
-        .with(|call| call.region = "eu-west-1".to_owned())
+        .with(|request| request.region = "eu-west-1".to_owned())
         .send(&server)
         .await;
     wrong_region.expect(400, "AuthorizationHeaderMalformed");
@@ -49,7 +49,7 @@ async fn each_mistake_has_its_name() {
     let scheme = |value: &str| get().anonymous().unsigned("authorization", value);
     scheme("Digest key").send(&server).await.expect(400, "InvalidRequest");
     scheme("AWS key").send(&server).await.expect(400, "InvalidArgument");
-    // Without a date it could be sent again at any time.
+    // A request without a date could be replayed at any time.
     scheme("AWS key:signature")
         .send(&server)
         .await
@@ -66,9 +66,9 @@ async fn each_mistake_has_its_name() {
 }
 
 #[tokio::test]
-async fn clocks_may_be_off_by_a_quarter_of_an_hour() {
+async fn clock_skew_is_limited_to_15_minutes() {
     let server = Server::start().await;
-    let at = |date: &str| Call::new("GET", "/bucket").with(|call| call.date = date.to_owned());
+    let at = |date: &str| Request::new("GET", "/bucket").with(|request| request.date = date.to_owned());
     at("20130524T001500Z").send(&server).await.expect(200, "");
     at("20130523T234500Z").send(&server).await.expect(200, "");
     at("20130524T001501Z")
@@ -85,33 +85,33 @@ async fn clocks_may_be_off_by_a_quarter_of_an_hour() {
 async fn presigned_requests_expire() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    let get = |path: &str| Call::new("GET", path);
-    let answer = get("/bucket/key").presigned(&server, 60).send(&server).await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "hello"));
+    let get = |path: &str| Request::new("GET", path);
+    let response = get("/bucket/key").presigned(&server, 60).send(&server).await;
+    assert_eq!((response.status, response.text().as_str()), (200, "hello"));
     let typed = "/bucket/key?response-content-type=text%2Fx&response-cache-control=none";
-    let answer = get(typed).presigned(&server, 604_800).send(&server).await;
+    let response = get(typed).presigned(&server, 604_800).send(&server).await;
     assert_eq!(
-        (answer.header("content-type"), answer.header("cache-control")),
+        (response.header("content-type"), response.header("cache-control")),
         (Some("text/x"), Some("none"))
     );
     let week = get("/bucket/key").presigned(&server, 604_801).send(&server).await;
     week.expect(400, "AuthorizationQueryParametersError");
     let negative = get("/bucket/key").presigned(&server, -1).send(&server).await;
     negative.expect(400, "AuthorizationQueryParametersError");
-    let old = || get("/bucket/key").with(|call| call.date = "20130523T235000Z".to_owned());
+    let old = || get("/bucket/key").with(|request| request.date = "20130523T235000Z".to_owned());
     let never = get("/bucket/key").presigned(&server, 0).send(&server).await;
     never.expect(403, "AccessDenied");
     old().presigned(&server, 600).send(&server).await.expect(200, "");
     let expired = old().presigned(&server, 599).send(&server).await;
     expired.expect(403, "AccessDenied");
     assert_eq!(expired.element("Message").as_deref(), Some("Request has expired"));
-    let early = get("/bucket/key").with(|call| call.date = "20130524T010000Z".to_owned());
+    let early = get("/bucket/key").with(|request| request.date = "20130524T010000Z".to_owned());
     early
         .presigned(&server, 600)
         .send(&server)
         .await
         .expect(403, "AccessDenied");
-    let put = Call::new("PUT", "/bucket/new")
+    let put = Request::new("PUT", "/bucket/new")
         .body("new")
         .presigned(&server, 60)
         .send(&server)
@@ -121,11 +121,11 @@ async fn presigned_requests_expire() {
     // The signature covers the method and every parameter.
     let other = get("/bucket/key")
         .presigned(&server, 60)
-        .with(|call| call.method = "DELETE".to_owned());
+        .with(|request| request.method = "DELETE".to_owned());
     other.send(&server).await.expect(403, "SignatureDoesNotMatch");
     let more = get("/bucket/key")
         .presigned(&server, 60)
-        .with(|call| call.path.push_str("&versionId=null"));
+        .with(|request| request.path.push_str("&versionId=null"));
     more.send(&server).await.expect(403, "SignatureDoesNotMatch");
     let twice = get("/bucket/key")
         .presigned(&server, 60)
@@ -136,7 +136,7 @@ async fn presigned_requests_expire() {
 #[tokio::test]
 async fn headers_in_a_presigned_query_count_as_headers() {
     let server = Server::start().await;
-    let put = |path: &str| Call::new("PUT", path).body("hello").presigned(&server, 60);
+    let put = |path: &str| Request::new("PUT", path).body("hello").presigned(&server, 60);
     put("/bucket/key?x-amz-object-lock-event-hold=ON")
         .send(&server)
         .await
@@ -145,7 +145,7 @@ async fn headers_in_a_presigned_query_count_as_headers() {
         .send(&server)
         .await
         .expect(400, "BadDigest");
-    // That of an empty body stands for one that the signer did not know.
+    // SDKs presign the checksum of an empty body when they do not know the body, so that value is ignored.
     put("/bucket/key?x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32")
         .send(&server)
         .await
@@ -160,9 +160,11 @@ async fn headers_in_a_presigned_query_count_as_headers() {
     );
 }
 
-/// Sends a signed call that something on its way changes.
-async fn changed(server: &Server, call: Call, from: &str, to: &str) -> Answer {
-    let bytes = call.unsigned("connection", "close").bytes(&server.address.to_string());
+/// Signs a request and replaces `from` with `to` before sending it, as a proxy might.
+async fn send_modified(server: &Server, request: Request, from: &str, to: &str) -> Response {
+    let bytes = request
+        .unsigned("connection", "close")
+        .bytes(&server.address.to_string());
     let text = String::from_utf8(bytes).unwrap();
     assert!(text.contains(from), "{text}");
     let mut stream = server.connect().await;
@@ -170,43 +172,43 @@ async fn changed(server: &Server, call: Call, from: &str, to: &str) -> Answer {
     tokio::io::AsyncWriteExt::write_all(&mut stream, text.as_bytes())
         .await
         .unwrap();
-    Answer::read(&mut stream).await
+    Response::read(&mut stream).await
 }
 
 #[tokio::test]
-async fn proxies_may_keep_an_expectation() {
+async fn proxy_may_strip_a_signed_expect_header() {
     let server = Server::start().await;
     let put = || {
-        Call::new("PUT", "/bucket/key")
+        Request::new("PUT", "/bucket/key")
             .header("expect", "100-continue")
             .body("hello")
     };
-    let kept = changed(&server, put(), "expect: 100-continue\r\n", "").await;
-    kept.expect(200, "");
+    let proxied = send_modified(&server, put(), "expect: 100-continue\r\n", "").await;
+    proxied.expect(200, "");
     let other = put().header("x-other", "1");
-    let kept = changed(&server, other, "x-other: 1\r\n", "").await;
-    kept.expect(403, "SignatureDoesNotMatch");
+    let proxied = send_modified(&server, other, "x-other: 1\r\n", "").await;
+    proxied.expect(403, "SignatureDoesNotMatch");
 }
 
 #[tokio::test]
-async fn white_space_in_headers_does_not_count() {
+async fn signature_normalises_white_space_in_headers() {
     let server = Server::start().await;
-    let get = |value: &str| Call::new("GET", "/bucket").header("x-given", value);
+    let get = |value: &str| Request::new("GET", "/bucket").header("x-given", value);
     for sent in ["a b c", "  a  b   c ", "a\tb \t c", "\ta b\tc\t"] {
-        let answer = changed(&server, get("a b c"), "x-given: a b c", &format!("x-given: {sent}")).await;
-        assert_eq!(answer.status, 200, "{sent:?}: {}", answer.text());
+        let response = send_modified(&server, get("a b c"), "x-given: a b c", &format!("x-given: {sent}")).await;
+        assert_eq!(response.status, 200, "{sent:?}: {}", response.text());
     }
-    // The SDK for Go leaves tabs as they are.
+    // The AWS SDK for Go does not normalise tabs when it signs.
     get("a\tb").send(&server).await.expect(200, "");
-    let answer = changed(&server, get("a b c"), "x-given: a b c", "x-given: ab c").await;
-    answer.expect(403, "SignatureDoesNotMatch");
+    let response = send_modified(&server, get("a b c"), "x-given: a b c", "x-given: ab c").await;
+    response.expect(403, "SignatureDoesNotMatch");
 }
 
 #[tokio::test]
-async fn buckets_belong_to_their_owner() {
+async fn only_the_owner_and_grantees_can_access_a_bucket() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    let as_guest = |method: &str, path: &str| Call::new(method, path).with(|call| call.key = GUEST.to_owned());
+    let as_guest = |method: &str, path: &str| Request::new(method, path).with(|request| request.key = GUEST.to_owned());
     for (method, path) in [
         ("GET", "/bucket"),
         ("GET", "/bucket/key"),
@@ -221,40 +223,41 @@ async fn buckets_belong_to_their_owner() {
         .expect(403, "AccessDenied");
     assert!(as_guest("GET", "/").send(&server).await.elements("Name").is_empty());
     let (name, guest) = (BucketName::parse("bucket").unwrap(), AccessKey(GUEST.to_owned()));
-    server.door.store().grant(&name, &guest, Access::Read).unwrap();
+    server.api.store().grant(&name, &guest, Access::Read).unwrap();
     assert_eq!(as_guest("GET", "/bucket/key").send(&server).await.text(), "hello");
     assert_eq!(as_guest("GET", "/").send(&server).await.elements("Name"), ["bucket"]);
     as_guest("PUT", "/bucket/key")
         .send(&server)
         .await
         .expect(403, "AccessDenied");
-    let owned = |owner: &str| Call::new("GET", "/bucket").header("x-amz-expected-bucket-owner", owner);
+    let owned = |owner: &str| Request::new("GET", "/bucket").header("x-amz-expected-bucket-owner", owner);
     owned(crate::common::KEY).send(&server).await.expect(200, "");
     owned("somebody").send(&server).await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
-async fn other_regions_and_hosts() {
-    let config = FrontDoorConfig {
+async fn configured_region_and_domain_apply() {
+    let config = S3ServerConfig {
         region: "garden".to_owned(),
         domain: Some("s3.example.com".to_owned()),
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;
-    let call = |method: &str, path: &str| Call::new(method, path).with(|call| call.region = "garden".to_owned());
-    call("PUT", "/bucket").send(&server).await.expect(200, "");
-    call("PUT", "/bucket")
+    let request =
+        |method: &str, path: &str| Request::new(method, path).with(|request| request.region = "garden".to_owned());
+    request("PUT", "/bucket").send(&server).await.expect(200, "");
+    request("PUT", "/bucket")
         .send(&server)
         .await
         .expect(409, "BucketAlreadyOwnedByYou");
-    let location = call("GET", "/bucket?location").send(&server).await;
+    let location = request("GET", "/bucket?location").send(&server).await;
     assert!(
         location.text().contains(">garden</LocationConstraint>"),
         "{}",
         location.text()
     );
     assert_eq!(
-        call("HEAD", "/bucket")
+        request("HEAD", "/bucket")
             .send(&server)
             .await
             .header("x-amz-bucket-region"),
@@ -262,14 +265,14 @@ async fn other_regions_and_hosts() {
     );
     let elsewhere =
         "<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint></CreateBucketConfiguration>";
-    let refused = call("PUT", "/other").body(elsewhere).send(&server).await;
-    refused.expect(400, "IllegalLocationConstraintException");
-    let bytes = call("PUT", "/key")
+    let rejected = request("PUT", "/other").body(elsewhere).send(&server).await;
+    rejected.expect(400, "IllegalLocationConstraintException");
+    let bytes = request("PUT", "/key")
         .body("hello")
         .unsigned("connection", "close")
         .bytes("bucket.s3.example.com");
     let mut stream = server.connect().await;
     tokio::io::AsyncWriteExt::write_all(&mut stream, &bytes).await.unwrap();
-    Answer::read(&mut stream).await.expect(200, "");
-    assert_eq!(call("GET", "/bucket/key").send(&server).await.text(), "hello");
+    Response::read(&mut stream).await.expect(200, "");
+    assert_eq!(request("GET", "/bucket/key").send(&server).await.text(), "hello");
 }

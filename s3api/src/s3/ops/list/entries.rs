@@ -6,16 +6,16 @@
 use super::write_common_prefixes;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
-use crate::s3::ops::response::{Coding, write_checksum_kind, write_identity};
+use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity};
 use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
 use crate::store::versions::ListedVersion;
 
-/// About as long is a line with a short key.
-const LINE_BYTES: usize = 384;
+/// The approximate size of an entry with a short key.
+const ENTRY_BYTES: usize = 384;
 
 /// An entry of a listing.
-pub(super) trait Line: listing::Listed {
+pub(super) trait XmlEntry: listing::Listed {
     /// The name of its element.
     fn element(&self) -> &'static str;
 
@@ -26,7 +26,7 @@ pub(super) trait Line: listing::Listed {
     fn object(&self) -> Option<&ListedObject>;
 }
 
-impl Line for ListedObject {
+impl XmlEntry for ListedObject {
     fn element(&self) -> &'static str {
         "Contents"
     }
@@ -40,7 +40,7 @@ impl Line for ListedObject {
     }
 }
 
-impl Line for ListedVersion {
+impl XmlEntry for ListedVersion {
     fn element(&self) -> &'static str {
         if self.object.is_some() {
             "Version"
@@ -63,31 +63,31 @@ impl Line for ListedVersion {
 }
 
 /// A page of a listing, and how to present it.
-pub(super) struct Listed<'l, T> {
+pub(super) struct ListingPage<'l, T> {
     pub(super) listing: &'l Listing<T>,
-    pub(super) coding: Coding,
+    pub(super) encoding: KeyEncoding,
     /// The owner of the objects, if the response includes it.
     pub(super) owner: Option<&'l str>,
 }
 
-impl<T: Line> Listed<'_, T> {
+impl<T: XmlEntry> ListingPage<'_, T> {
     /// Appends the entries and the common prefixes, and returns the document.
     pub(super) fn finish(&self, mut writer: Writer) -> String {
-        writer.reserve(self.listing.entries.len() * LINE_BYTES);
-        for line in self.listing.entries.iter().filter_map(Entry::item) {
-            writer.group(line.element(), |writer| self.write(writer, line));
+        writer.reserve(self.listing.entries.len() * ENTRY_BYTES);
+        for entry in self.listing.entries.iter().filter_map(Entry::item) {
+            writer.group(entry.element(), |writer| self.write(writer, entry));
         }
-        write_common_prefixes(&mut writer, &self.listing.entries, self.coding);
+        write_common_prefixes(&mut writer, &self.listing.entries, self.encoding);
         writer.finish()
     }
 
-    fn write(&self, writer: &mut Writer, line: &T) {
-        match self.coding {
-            Coding::Plain => writer.text("Key", line.key()),
-            Coding::Url => writer.text("Key", self.coding.apply(line.key())),
+    fn write(&self, writer: &mut Writer, entry: &T) {
+        match self.encoding {
+            KeyEncoding::Plain => writer.text("Key", entry.key()),
+            KeyEncoding::Url => writer.text("Key", self.encoding.apply(entry.key())),
         };
-        line.write_details(writer);
-        if let Some(object) = line.object() {
+        entry.write_details(writer);
+        if let Some(object) = entry.object() {
             writer.etag(&object.etag);
             write_checksum_kind(writer, object.checksum);
             writer.value("Size", object.size);
@@ -95,7 +95,7 @@ impl<T: Line> Listed<'_, T> {
         if let Some(owner) = self.owner {
             write_identity(writer, "Owner", owner);
         }
-        if let Some(object) = line.object() {
+        if let Some(object) = entry.object() {
             writer.text("StorageClass", object.storage_class.as_deref().unwrap_or(STANDARD));
         }
     }
@@ -109,12 +109,17 @@ mod tests {
     use crate::object::version::VersionId;
     use crate::object::{Etag, ObjectKey, Timestamp};
 
-    fn written(line: impl Line, coding: Coding, owner: Option<&str>) -> String {
+    fn format_listing(entry: impl XmlEntry, encoding: KeyEncoding, owner: Option<&str>) -> String {
         let listing = &Listing {
-            entries: vec![Entry::Item(line)],
+            entries: vec![Entry::Item(entry)],
             truncated: false,
         };
-        Listed { listing, coding, owner }.finish(Writer::new("List"))
+        ListingPage {
+            listing,
+            encoding,
+            owner,
+        }
+        .finish(Writer::new("List"))
     }
 
     #[test]
@@ -140,12 +145,18 @@ mod tests {
         let plain = format!(
             "<Contents><Key>a &lt;&apos;&#xd;</Key><LastModified>2013-05-24T00:00:00.000Z{common}{class}</Contents>"
         );
-        assert_eq!(written(object, Coding::Plain, None), document("List", &plain));
+        assert_eq!(
+            format_listing(object, KeyEncoding::Plain, None),
+            document("List", &plain)
+        );
         let version = format!(
             "<Version><Key>a%20%3C%27%0D</Key><VersionId>null</VersionId><IsLatest>true</IsLatest>\
              <LastModified>2013-05-24T00:00:00.999Z{common}\
              <Owner><DisplayName>o&amp;</DisplayName><ID>o&amp;</ID></Owner>{class}</Version>"
         );
-        assert_eq!(written(as_version, Coding::Url, Some("o&")), document("List", &version));
+        assert_eq!(
+            format_listing(as_version, KeyEncoding::Url, Some("o&")),
+            document("List", &version)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The document about the surface says what the code does, and so does every refusal.
+//! The S3 compatibility page and the table of operations match the server's behaviour, and unsupported requests are
+//! logged.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -6,22 +7,22 @@ use std::sync::{Arc, Mutex};
 use trellis_s3api::front::surface;
 use trellis_s3api::front::{Scope, Support, TABLE};
 
-use crate::common::{Call, GUEST, Server};
+use crate::common::{GUEST, Request, Server};
 
 #[test]
-fn the_document_is_up_to_date() {
+fn compatibility_page_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/s3-compatibility.md");
     let written = std::fs::read_to_string(path).unwrap_or_default();
     let command = "cargo run -p trellis-s3api --example surface > docs/reference/s3-compatibility.md";
     assert!(
         written == surface(),
-        "docs/reference/s3-compatibility.md is not what the code does; write it again with\n{command}"
+        "docs/reference/s3-compatibility.md is out of date; regenerate it with\n{command}"
     );
 }
 
-/// Every row is asked over the wire: refused ones answer `501`, the others anything else.
+/// Sends a request for every operation. Exactly the unsupported operations must return `501`.
 #[tokio::test]
-async fn every_operation_is_as_far_as_the_table_says() {
+async fn every_operation_is_supported_as_the_table_states() {
     let server = Server::start().await;
     for row in TABLE {
         server.put("/bucket/key", "hello").await.expect(200, "");
@@ -36,25 +37,25 @@ async fn every_operation_is_as_far_as_the_table_says() {
             .copied()
             .filter(|selector| !selector.starts_with('@'))
             .collect();
-        let mut call = Call::new(row.method, &format!("{path}?{}", parameters.join("&")));
+        let mut request = Request::new(row.method, &format!("{path}?{}", parameters.join("&")));
         if row.selectors.contains(&"@x-amz-copy-source") {
-            call = call.header("x-amz-copy-source", "/bucket/key");
+            request = request.header("x-amz-copy-source", "/bucket/key");
         }
-        let answer = call.send(&server).await;
-        assert_ne!(answer.status, 500, "{}", row.name);
+        let response = request.send(&server).await;
+        assert_ne!(response.status, 500, "{}", row.name);
         assert_eq!(
-            answer.status == 501,
+            response.status == 501,
             row.support == Support::Refused,
             "{}: {}",
             row.name,
-            answer.text()
+            response.text()
         );
     }
 }
 
-/// Applications ask for this unasked, and clean up what they never set.
+/// Applications routinely set defaults explicitly, and delete configurations that they never set.
 #[tokio::test]
-async fn asking_for_what_is_so_already_succeeds() {
+async fn setting_a_default_or_deleting_an_unset_configuration_succeeds() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     let xml = |root: &str, content: &str| {
@@ -63,7 +64,7 @@ async fn asking_for_what_is_so_already_succeeds() {
     let status = |value| format!("<Status>{value}</Status>");
     let speed = "AccelerateConfiguration";
     let payment = "RequestPaymentConfiguration";
-    // What succeeds, with which status, and what of the same kind would change something.
+    // The path, a document with the default configuration, its status, and a document that would change the default.
     let cases = [
         (
             "/bucket?accelerate",
@@ -97,8 +98,8 @@ async fn asking_for_what_is_so_already_succeeds() {
         ),
     ];
     for (path, same, status, change) in cases {
-        let answer = server.put(path, same).await;
-        assert_eq!(answer.status, status, "{path}: {}", answer.text());
+        let response = server.put(path, same).await;
+        assert_eq!(response.status, status, "{path}: {}", response.text());
         server.put(path, change).await.expect(501, "NotImplemented");
         server.put(path, "<x").await.expect(400, "MalformedXML");
     }
@@ -122,16 +123,16 @@ async fn asking_for_what_is_so_already_succeeds() {
         .expect(404, "NoSuchConfiguration");
     server.delete("/none?policy").await.expect(404, "NoSuchBucket");
     server.delete("/bucket/none?tagging").await.expect(404, "NoSuchKey");
-    let stranger = |call: Call| call.with(|call| call.key = GUEST.to_owned());
-    let answer = stranger(Call::new("DELETE", "/bucket?policy")).send(&server).await;
-    answer.expect(403, "AccessDenied");
+    let by_guest = |request: Request| request.with(|request| request.key = GUEST.to_owned());
+    let response = by_guest(Request::new("DELETE", "/bucket?policy")).send(&server).await;
+    response.expect(403, "AccessDenied");
     assert_eq!(server.get("/bucket/key").await.text(), "hello");
 }
 
 #[tokio::test]
 async fn storage_classes_are_kept_and_shown() {
     let server = Server::start().await;
-    let class = |method: &str, path: &str, value: &str| Call::new(method, path).header("x-amz-storage-class", value);
+    let class = |method: &str, path: &str, value: &str| Request::new(method, path).header("x-amz-storage-class", value);
     class("PUT", "/bucket/put", "GLACIER")
         .send(&server)
         .await
@@ -142,10 +143,10 @@ async fn storage_classes_are_kept_and_shown() {
         .expect(200, "");
     let unknown = class("PUT", "/bucket/x", "PAPER").send(&server).await;
     unknown.expect(400, "InvalidStorageClass");
-    // A copy has the class that it is given, not that of its source; a new class is reason enough to copy onto itself.
+    // A copy does not inherit the storage class of its source. Specifying a class permits a copy onto the same key.
     let copy = |path, value| class("PUT", path, value).header("x-amz-copy-source", "/bucket/put");
     copy("/bucket/copy", "ONEZONE_IA").send(&server).await.expect(200, "");
-    let plain = Call::new("PUT", "/bucket/plain").header("x-amz-copy-source", "/bucket/put");
+    let plain = Request::new("PUT", "/bucket/plain").header("x-amz-copy-source", "/bucket/put");
     plain.send(&server).await.expect(200, "");
     copy("/bucket/put", "STANDARD_IA").send(&server).await.expect(200, "");
     let upload = class("POST", "/bucket/parts?uploads", "DEEP_ARCHIVE")
@@ -167,7 +168,7 @@ async fn storage_classes_are_kept_and_shown() {
     server.post(&path, parts).await.expect(200, "");
     for path in ["/bucket", "/bucket?list-type=2"] {
         let classes = server.get(path).await.elements("StorageClass");
-        // Of the keys copy, parts, plain, put and standard.
+        // The keys are `copy`, `parts`, `plain`, `put` and `standard`.
         assert_eq!(
             classes,
             ["ONEZONE_IA", "DEEP_ARCHIVE", "STANDARD", "STANDARD_IA", "STANDARD"]
@@ -178,8 +179,8 @@ async fn storage_classes_are_kept_and_shown() {
         ("parts", Some("DEEP_ARCHIVE")),
         ("standard", None),
     ] {
-        let answer = server.head(&format!("/bucket/{path}")).await;
-        assert_eq!(answer.header("x-amz-storage-class"), class, "{path}");
+        let response = server.head(&format!("/bucket/{path}")).await;
+        assert_eq!(response.header("x-amz-storage-class"), class, "{path}");
     }
     server
         .post("/bucket/put?restore", "")
@@ -202,22 +203,22 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn each_refusal_is_logged_once_with_the_program() {
+async fn each_unsupported_feature_is_logged_once_with_the_user_agent() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt()
         .with_ansi(false)
         .with_writer(move || writer.clone())
         .finish();
-    // Other tests write into this log too, and may have been the first to come by a place that logs; without a subscriber
-    // such a place stays silent until it is asked again.
+    // Other tests share this global subscriber. A call site that they reached before it was installed is cached as
+    // disabled, so the cache has to be rebuilt.
     tracing::subscriber::set_global_default(subscriber).unwrap();
     tracing::callsite::rebuild_interest_cache();
     let server = Server::start().await;
-    let put = |path: &str, program: &str| Call::new("PUT", path).unsigned("user-agent", program);
-    let lock = |program| put("/bucket/key", program).header("x-amz-write-offset-bytes", "3");
-    for program in ["first/1.0", "second/1.0"] {
-        lock(program).send(&server).await.expect(501, "NotImplemented");
+    let put = |path: &str, user_agent: &str| Request::new("PUT", path).unsigned("user-agent", user_agent);
+    let lock = |user_agent| put("/bucket/key", user_agent).header("x-amz-write-offset-bytes", "3");
+    for user_agent in ["first/1.0", "second/1.0"] {
+        lock(user_agent).send(&server).await.expect(501, "NotImplemented");
     }
     put("/bucket?analytics", "third/1.0")
         .send(&server)

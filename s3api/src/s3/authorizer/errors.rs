@@ -1,0 +1,68 @@
+//! The S3 errors for denied requests and missing objects. They reveal only what the caller is allowed to know.
+
+use tracing::{debug, info};
+
+use super::{Authorizer, is_missing};
+use crate::access::{Verdict, actions};
+use crate::bucket::{Caller, EVERYONE};
+use crate::error::StoreError;
+use crate::http::clock;
+use crate::http::error::{Code, DELETE_MARKER, S3Error};
+use crate::object::ObjectKey;
+use crate::object::version::VERSION_ID;
+
+impl Authorizer<'_> {
+    /// Converts a store error about an object. A caller that may not list the bucket does not learn that the object is
+    /// missing.
+    pub(crate) fn object_error(&self, error: StoreError, key: &ObjectKey) -> S3Error {
+        match is_missing(&error) && !self.may_list(key) {
+            true => Code::AccessDenied.into(),
+            false => self.convert_error(error, key, self.version.is_some()),
+        }
+    }
+
+    /// Converts a store error about the tags or the lock of an object. As on AWS, these operations are not allowed on a
+    /// delete marker even if the request has no version ID.
+    pub(crate) fn subresource_error(&self, error: StoreError, key: &ObjectKey) -> S3Error {
+        self.convert_error(error, key, true)
+    }
+
+    fn convert_error(&self, error: StoreError, key: &ObjectKey, addresses_marker: bool) -> S3Error {
+        if let (StoreError::DeleteMarker { version, modified }, true) = (&error, addresses_marker) {
+            return S3Error::new(Code::MethodNotAllowed)
+                .field("Method", self.request.context.operation.method)
+                .field("ResourceType", "DeleteMarker")
+                .header("allow", "DELETE")
+                .header("last-modified", clock::http(*modified))
+                .header(DELETE_MARKER, "true")
+                .header(VERSION_ID, version.as_str());
+        }
+        if !is_missing(&error) {
+            return error.into();
+        }
+        match (error, &self.version) {
+            (StoreError::NoSuchVersion, _) if !self.rules().is_versioned => S3Error::new(Code::NoSuchKey),
+            (StoreError::NoSuchVersion, Some(version)) => {
+                S3Error::new(Code::NoSuchVersion).field("VersionId", version.as_str())
+            }
+            (error, _) => error.into(),
+        }
+        .field("Key", key.as_str())
+    }
+
+    /// Logs the reason for a denial, and returns an `AccessDenied` error that does not reveal it.
+    pub(crate) fn deny(&self, action: &'static str, key: Option<&ObjectKey>, verdict: &Verdict) -> S3Error {
+        let action = self.version.as_ref().map_or(action, |_| actions::of_version(action));
+        let rule = match verdict {
+            Verdict::Denied(reason) => reason.to_string(),
+            Verdict::Allowed | Verdict::NeedsObject => "the decision depends on an object that was not read".to_owned(),
+        };
+        let (bucket, object) = (self.bucket.name.as_str(), key.map(ObjectKey::as_str));
+        match &self.request.caller {
+            Caller::Key(caller) => info!(key = caller.as_str(), action, bucket, object, rule, "access denied"),
+            // Anyone can send anonymous requests, so they could flood the log.
+            Caller::Anonymous => debug!(key = EVERYONE, action, bucket, object, rule, "access denied"),
+        }
+        Code::AccessDenied.into()
+    }
+}

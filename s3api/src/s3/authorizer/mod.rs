@@ -1,0 +1,485 @@
+//! Authorisation of requests: gathers the facts that [`access`](crate::access) needs, and turns its verdicts into S3
+//! errors.
+
+mod errors;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use super::address::Address;
+use super::consistency::ModalRead;
+use super::facts::{Entry, RequestFacts};
+use super::request::S3Request;
+use super::server::ServerState;
+use super::upload_context::UploadContext;
+use crate::access::acl::ACL;
+use crate::access::budget::Evaluation;
+use crate::access::policy::PolicyQuery;
+use crate::access::{AccessRequest, DenialReason, Rules, Subject, Verdict, actions, decide};
+use crate::bucket::{Action, BucketInfo, BucketName, Caller, access};
+use crate::error::StoreError;
+use crate::http::error::{Code, S3Error};
+use crate::http::headers;
+use crate::object::version::VersionId;
+use crate::object::{ObjectInfo, ObjectKey};
+use crate::settings::versioning::Versioning;
+use crate::settings::{Setting, Settings};
+use crate::store::ObjectStore;
+use crate::store::scan::UploadId;
+
+/// A caller that knows an upload's ID is assumed to have initiated it, so permission to write the object also allows
+/// these actions.
+const UPLOAD_ACTIONS: [&str; 2] = ["AbortMultipartUpload", "ListMultipartUploadParts"];
+
+/// Authorises the actions of one request in one bucket.
+pub(crate) struct Authorizer<'c> {
+    request: &'c S3Request,
+    pub(crate) bucket: BucketInfo,
+    pub(crate) settings: Arc<Settings>,
+    /// The version that the request addresses in this bucket.
+    pub(crate) version: Option<VersionId>,
+    /// The name of the caller in this bucket, if the policy uses names.
+    caller_name: Option<String>,
+    evaluation: Evaluation,
+}
+
+/// A permission that a request needs.
+#[derive(Clone, Copy)]
+struct Permission<'p> {
+    action: &'static str,
+    /// The grant that includes the action.
+    grant: Action,
+    key: Option<&'p ObjectKey>,
+    version: Option<&'p VersionId>,
+    entry: Entry<'p>,
+}
+
+impl<'c> Authorizer<'c> {
+    /// Looks up a bucket and its rules. Rejects the request if `owner_header` names another owner, or if the caller's
+    /// key is restricted to another bucket.
+    pub(crate) async fn for_bucket<S: ObjectStore>(
+        request: &'c S3Request,
+        server: &ServerState<S>,
+        name: &BucketName,
+        owner_header: &str,
+    ) -> Result<Authorizer<'c>, S3Error> {
+        let bucket_error = |error: StoreError| S3Error::from(error).field("BucketName", name.as_str());
+        let bucket = server.store.bucket(name).await.map_err(bucket_error)?;
+        let settings = server.store.settings(&bucket).await.map_err(bucket_error)?;
+        let is_target = request.target.bucket() == Some(name);
+        if is_target {
+            request
+                .body
+                .raw_body
+                .details
+                .cors(settings.get(Setting::Cors).is_some());
+            request
+                .body
+                .raw_body
+                .details
+                .local_reads(settings.consistency().allows_local_reads());
+            let _ = request.context.settings.set(Arc::clone(&settings));
+        }
+        let expected = headers::text(&request.headers, owner_header)?;
+        if expected.is_some_and(|owner| owner != bucket.owner.as_str()) {
+            return Err(Code::AccessDenied.into());
+        }
+        let delegation = server.delegation(&request.caller, request.credential.as_ref()).await?;
+        if delegation.is_some_and(|delegation| delegation.bucket != bucket.id) {
+            let message = "The access key was created for another bucket and can use only that bucket.";
+            return Err(S3Error::with(Code::AccessDenied, message));
+        }
+        // Released versions ignore an empty ID. With versioning, that would address the wrong version.
+        if request.query.get("versionId") == Some("") && settings.versioning() != Versioning::Unversioned {
+            return Err(S3Error::argument("versionId", "", "The version ID must not be empty."));
+        }
+        let mut authorizer = Authorizer {
+            request,
+            bucket,
+            settings,
+            version: request.version()?,
+            caller_name: None,
+            evaluation: Evaluation::default(),
+        };
+        if authorizer
+            .rules()
+            .policy_needs(None, |needs| needs.caller_name || needs.upload)
+        {
+            // Boxed because it is rarely needed, so that it does not enlarge the future of every request.
+            Box::pin(authorizer.fetch_facts(server, is_target)).await?;
+        }
+        Ok(authorizer)
+    }
+
+    /// Fetches the name of the caller and the multipart upload, as far as the policy depends on them.
+    async fn fetch_facts<S: ObjectStore>(&mut self, server: &ServerState<S>, is_target: bool) -> Result<(), S3Error> {
+        let S3Request {
+            caller, context, query, ..
+        } = self.request;
+        if let Caller::Key(key) = caller
+            && self.rules().policy_needs(None, |needs| needs.caller_name)
+        {
+            self.caller_name = server.store.key_name(key, &self.bucket).await?;
+        }
+        if !is_target {
+            return Ok(());
+        }
+        if let Some(name) = &self.caller_name {
+            let _ = context.caller_name.set(name.clone());
+        }
+        if let (Some(key), Some(id)) = (self.request.target.key(), query.get("uploadId"))
+            && context.upload.get().is_none()
+            && self.rules().policy_needs(Some("PutObject"), |needs| needs.upload)
+        {
+            match server
+                .store
+                .upload_metadata(&self.bucket, key, &UploadId(id.to_owned()))
+                .await
+            {
+                Ok(metadata) => _ = context.upload.set(UploadContext::of(&metadata)),
+                // The operation reports it, if the caller is authorised without the upload.
+                Err(StoreError::NoSuchUpload) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Recreates the authorizer of a bucket for which the request has already been authorised, without another lookup.
+    pub(crate) fn for_authorized(request: &'c S3Request, bucket: &BucketInfo) -> Authorizer<'c> {
+        Authorizer {
+            request,
+            bucket: bucket.clone(),
+            settings: request.context.settings(),
+            version: request.version().unwrap_or_default(),
+            caller_name: request.context.caller_name.get().cloned(),
+            evaluation: Evaluation::default(),
+        }
+    }
+
+    pub(crate) fn rules(&self) -> &Rules {
+        self.settings.rules(&self.bucket)
+    }
+
+    /// The addressed version of `key`.
+    pub(crate) fn address<'a>(&'a self, key: &'a ObjectKey) -> Address<'a> {
+        Address {
+            bucket: &self.bucket,
+            key,
+            version: self.version.as_ref(),
+        }
+    }
+
+    /// The read mode of a GET or HEAD; `None` if the read is linearizable and has no session.
+    pub(crate) fn modal_read(&self, is_head: bool) -> Result<Option<ModalRead>, S3Error> {
+        let modal = ModalRead::of(&self.request.headers, &self.settings, is_head)?;
+        Ok(modal.filter(|_| self.version.is_none()))
+    }
+
+    fn permission<'p>(&'p self, action: &'static str, grant: Action, key: Option<&'p ObjectKey>) -> Permission<'p> {
+        Permission {
+            action,
+            grant,
+            key,
+            version: key.and(self.version.as_ref()),
+            entry: Entry::default(),
+        }
+    }
+
+    /// Rejects the request unless the caller may perform every action that its operation requires. `grant` is the
+    /// permission that a key's grant must include.
+    pub(crate) async fn authorize<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        grant: Action,
+    ) -> Result<(), S3Error> {
+        let action = actions::of_operation(self.request.context.operation.name);
+        let key = self.request.target.key();
+        self.require(server, action, grant, key).await?;
+        if action == "GetObjectAttributes" {
+            self.require(server, "GetObject", grant, key).await?;
+        }
+        // The tags of a multipart upload were authorised when it was created.
+        let is_part = self.request.context.upload.get().is_some();
+        if action == "PutObject" && !is_part && !self.facts(action, Entry::default(), None).new_tags().is_empty() {
+            self.require(server, "PutObjectTagging", grant, key).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a PutObjectTagging can only be authorised after its document was read.
+    pub(crate) fn needs_new_tags(&self) -> bool {
+        let needs = |action| self.rules().policy_needs(Some(action), |needs| needs.request_tags);
+        needs("PutObjectTagging") || needs("PutObjectVersionTagging")
+    }
+
+    /// Whether the caller has some way to write objects into the bucket, or is allowed to create it.
+    pub(crate) fn is_shared_for_writing(&self) -> bool {
+        let (caller, rules) = (&self.request.caller, self.rules());
+        access(caller, &self.bucket).allows(Action::Write)
+            || rules.acl_allows_write(caller)
+            || rules
+                .known_policy()
+                .is_some_and(|policy| policy.may_allow(caller, "PutObject"))
+            || self.evaluate(
+                self.permission("CreateBucket", Action::Write, None),
+                Subject::None,
+                None,
+            ) == Verdict::Allowed
+    }
+
+    /// Rejects one entry of a DeleteObjects unless the caller may delete it.
+    pub(crate) async fn require_delete<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        object: Address<'_>,
+        etag: Option<&str>,
+    ) -> Result<(), S3Error> {
+        let mut permission = self.permission("DeleteObject", Action::Write, Some(object.key));
+        (permission.version, permission.entry.etag) = (object.version, etag);
+        match self.resolve_verdict(server, permission).await? {
+            Verdict::Allowed => Ok(()),
+            verdict @ (Verdict::Denied(_) | Verdict::NeedsObject) => {
+                let action = object.version.map_or("DeleteObject", |_| "DeleteObjectVersion");
+                Err(self.deny(action, Some(object.key), &verdict))
+            }
+        }
+    }
+
+    /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes that.
+    pub(crate) async fn may_bypass<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        object: Address<'_>,
+    ) -> Result<bool, S3Error> {
+        let mut permission = self.permission("BypassGovernanceRetention", Action::Administer, Some(object.key));
+        permission.version = object.version;
+        Ok(self.resolve_verdict(server, permission).await? == Verdict::Allowed)
+    }
+
+    /// Rejects the request unless the caller may perform `action`. Reads the object's metadata if the decision depends
+    /// on it.
+    pub(crate) async fn require<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        action: &'static str,
+        grant: Action,
+        key: Option<&ObjectKey>,
+    ) -> Result<(), S3Error> {
+        let mut verdict = self
+            .resolve_verdict(server, self.permission(action, grant, key))
+            .await?;
+        if verdict == Verdict::Denied(DenialReason::NoRule) && UPLOAD_ACTIONS.contains(&action) {
+            verdict = self
+                .resolve_verdict(server, self.permission("PutObject", Action::Write, key))
+                .await?;
+        }
+        // A caller that may write an object through the bucket's ACL may also set the ACL of that new object.
+        let is_new = action == "PutObjectAcl" && self.request.context.operation.name != action;
+        if verdict == Verdict::Denied(DenialReason::NoRule)
+            && is_new
+            && self.rules().acl_allows_write(&self.request.caller)
+        {
+            verdict = Verdict::Allowed;
+        }
+        match verdict {
+            Verdict::Allowed => Ok(()),
+            Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny(action, key, &verdict)),
+        }
+    }
+
+    /// Rejects the request unless its key owns the bucket or was granted `grant`, and the policy does not deny
+    /// `action`.
+    pub(crate) fn require_grant(
+        &self,
+        action: &'static str,
+        grant: Action,
+        key: Option<&ObjectKey>,
+    ) -> Result<(), S3Error> {
+        let verdict = match access(&self.request.caller, &self.bucket).allows(grant) {
+            true => self.evaluate_action(self.permission(action, grant, key), Subject::None, None),
+            false => Verdict::Denied(DenialReason::Explicit(
+                "the key has no grant for the request".to_owned(),
+            )),
+        };
+        match verdict {
+            Verdict::Allowed => Ok(()),
+            Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny(action, key, &verdict)),
+        }
+    }
+
+    /// Whether the caller may also perform `action`. A denial is not logged.
+    pub(crate) async fn allows<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        action: &'static str,
+        grant: Action,
+        key: Option<&ObjectKey>,
+    ) -> Result<bool, S3Error> {
+        Ok(self
+            .resolve_verdict(server, self.permission(action, grant, key))
+            .await?
+            == Verdict::Allowed)
+    }
+
+    /// Evaluates a permission, and looks up the object if the verdict depends on it.
+    async fn resolve_verdict<S: ObjectStore>(
+        &self,
+        server: &ServerState<S>,
+        permission: Permission<'_>,
+    ) -> Result<Verdict, S3Error> {
+        let Permission { key, grant, .. } = permission;
+        let evaluate = |subject: Subject<'_>, object: Option<&ObjectInfo>| self.evaluate(permission, subject, object);
+        let Some(key) = key else {
+            return Ok(evaluate(Subject::None, None));
+        };
+        let early = evaluate(Subject::Unknown, None);
+        if early != Verdict::NeedsObject {
+            return Ok(early);
+        }
+        let address = Address {
+            version: permission.version,
+            ..self.address(key)
+        };
+        // Only the website authorises a read apart from the read itself.
+        let is_read = matches!(self.request.context.operation.name, "GetObject" | "HeadObject");
+        let found = match is_read.then(|| self.modal_read(false)).transpose()?.flatten() {
+            Some(modal) => address.head_in_mode(&server.store, None, Some(&modal)).await,
+            None => address.head(&server.store).await,
+        };
+        match found {
+            Ok(info) => Ok(evaluate(subject(&info), Some(&info))),
+            Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => {
+                match evaluate(Subject::None, None) {
+                    Verdict::Denied(_) if grant == Action::Read && self.may_list(key) => {
+                        Err(self.object_error(error, key))
+                    }
+                    verdict @ (Verdict::Allowed | Verdict::Denied(_) | Verdict::NeedsObject) => Ok(verdict),
+                }
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether the caller may also perform `action` on an object that the request has read.
+    pub(crate) fn may_read(&self, action: &'static str, key: &ObjectKey, info: &ObjectInfo) -> bool {
+        let permission = self.permission(action, Action::Read, Some(key));
+        self.evaluate(permission, subject(info), Some(info)) == Verdict::Allowed
+    }
+
+    /// Authorises a read and returns the result of `find`. A caller that may neither read nor list does not learn
+    /// whether the object exists.
+    ///
+    /// The caller pins `find`, because each move would copy several kilobytes.
+    pub(crate) async fn read<T>(
+        &self,
+        key: &ObjectKey,
+        find: Pin<&mut impl Future<Output = Result<T, StoreError>>>,
+        info: impl FnOnce(&T) -> &ObjectInfo,
+    ) -> Result<T, S3Error> {
+        let permission = self.permission("GetObject", Action::Read, Some(key));
+        let evaluate = |subject: Subject<'_>, object: Option<&ObjectInfo>| self.evaluate(permission, subject, object);
+        let early = evaluate(Subject::Unknown, None);
+        if matches!(early, Verdict::Denied(_)) && !self.may_list(key) {
+            return Err(self.deny("GetObject", Some(key), &early));
+        }
+        let found = find.await.map_err(|error| self.object_error(error, key))?;
+        if early == Verdict::Allowed {
+            return Ok(found);
+        }
+        let info = info(&found);
+        let verdict = evaluate(subject(info), Some(info));
+        match verdict {
+            Verdict::Allowed => Ok(found),
+            Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny("GetObject", Some(key), &verdict)),
+        }
+    }
+
+    /// Whether the caller could find out if `key` exists by listing the bucket.
+    fn may_list(&self, key: &ObjectKey) -> bool {
+        let mut permission = self.permission("ListBucket", Action::Read, None);
+        permission.entry.prefix = Some(key.as_str());
+        self.evaluate_action(permission, Subject::None, None) == Verdict::Allowed
+    }
+
+    /// Evaluates an action together with its equivalents: the version action, and MinIO's action for the operation.
+    fn evaluate(&self, permission: Permission<'_>, subject: Subject<'_>, object: Option<&ObjectInfo>) -> Verdict {
+        let evaluate = |action| self.evaluate_action(Permission { action, ..permission }, subject, object);
+        let of_version = permission.version.map(|_| actions::of_version(permission.action));
+        let of_version = of_version.filter(|action| *action != permission.action);
+        if let Some(action) = of_version.filter(|_| self.rules().is_versioned) {
+            return evaluate(action);
+        }
+        let verdict = evaluate(permission.action);
+        if matches!(
+            verdict,
+            Verdict::Denied(DenialReason::Explicit(_)) | Verdict::NeedsObject
+        ) {
+            return verdict;
+        }
+        // Without versioning, the only version is the object itself, so a denial of either action applies to both.
+        if let Some(action) = of_version {
+            return evaluate(action);
+        }
+        let (operation, policy) = (self.request.context.operation.name, self.rules().known_policy());
+        if policy.is_some_and(|policy| actions::is_minio_action(operation) && policy.covers(operation)) {
+            let of_minio = evaluate(operation);
+            if of_minio != Verdict::Denied(DenialReason::NoRule) {
+                return of_minio;
+            }
+        }
+        verdict
+    }
+
+    fn facts<'f>(&'f self, action: &'static str, entry: Entry<'f>, object: Option<&'f ObjectInfo>) -> RequestFacts<'f> {
+        RequestFacts::new(
+            self.request,
+            action,
+            self.caller_name.as_deref(),
+            entry,
+            object,
+            &self.evaluation,
+        )
+    }
+
+    fn evaluate_action(
+        &self,
+        permission: Permission<'_>,
+        subject: Subject<'_>,
+        object: Option<&ObjectInfo>,
+    ) -> Verdict {
+        let Permission {
+            action,
+            grant,
+            key,
+            version,
+            mut entry,
+        } = permission;
+        entry.version_id = version.map(VersionId::as_str);
+        let access_request = AccessRequest {
+            bucket: &self.bucket,
+            rules: self.rules(),
+            query: PolicyQuery {
+                caller: &self.request.caller,
+                action,
+                bucket: &self.bucket.name,
+                key: key.map(ObjectKey::as_str),
+            },
+            grant,
+            subject,
+        };
+        decide(&access_request, &self.facts(action, entry, object))
+    }
+}
+
+fn is_missing(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }
+    )
+}
+
+fn subject(info: &ObjectInfo) -> Subject<'_> {
+    Subject::Object(info.metadata.beside.get(ACL).map(String::as_str))
+}

@@ -1,0 +1,58 @@
+//! Logs each unsupported feature that clients request, once per process.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use hyper::header::HeaderValue;
+use tracing::warn;
+
+/// The maximum number of distinct messages. S3 has fewer features, but a message can contain a name that the client
+/// chose.
+const MESSAGES_MAX: usize = 1000;
+/// Text from a client is truncated to this length before it is stored or logged.
+const TEXT_MAX_CHARACTERS: usize = 200;
+
+/// The messages that have been logged.
+#[derive(Debug, Default)]
+pub(crate) struct UnsupportedLog(Mutex<BTreeSet<String>>);
+
+impl UnsupportedLog {
+    /// Logs the message of a `NotImplemented` error with the client's user agent, unless it has been logged before.
+    pub(crate) fn log(&self, refusal: &str, program: Option<&HeaderValue>) {
+        let refusal = truncate(refusal);
+        if self.is_new(&refusal) {
+            let program = program.map_or_else(String::new, |name| {
+                String::from_utf8_lossy(name.as_bytes()).into_owned()
+            });
+            // Fields are quoted and escaped, so a client cannot forge a log line.
+            warn!(
+                program = truncate(&program),
+                refusal,
+                "a client requested a feature that is not implemented and received 501 (logged once; docs/reference/s3-compatibility.md lists the supported features)"
+            );
+        }
+    }
+
+    fn is_new(&self, refusal: &str) -> bool {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.len() < MESSAGES_MAX && logged.insert(refusal.to_owned())
+    }
+}
+
+fn truncate(text: &str) -> String {
+    text.chars().take(TEXT_MAX_CHARACTERS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_message_is_new_once_and_memory_is_bounded() {
+        let unsupported_log = UnsupportedLog::default();
+        assert!(unsupported_log.is_new("tags"));
+        assert!(!unsupported_log.is_new("tags"));
+        let new = (0..2 * MESSAGES_MAX).filter(|number| unsupported_log.is_new(&number.to_string()));
+        assert_eq!(new.count(), MESSAGES_MAX - 1);
+    }
+}
