@@ -1,11 +1,13 @@
 //! Model checking of the Trellis protocols.
 //!
-//! A [`World`](worlds::rows::World) runs the code of `trellis-spec` under every order of messages, losses and crashes that
-//! its configuration allows. A [`claim`] is a sentence about worlds with the sizes at which it is checked, and the flaws
-//! that it notices ([`claim::Mutant`]). A [`trace`] is what a running node did, to be held against the same code. Other
-//! protocols of replication are compared with Trellis' own on a [`workbench`].
+//! - A [`World`](worlds::rows::World) runs the code of `trellis-spec` under every interleaving of messages, message
+//!   losses and crashes that its configuration allows.
+//! - A [`claim`] is a property of the protocols. It lists the *sizes* (configurations of a world) at which it is
+//!   checked, and the [mutants](claim::Mutant) that it must detect.
+//! - A [`trace`] records the protocol steps of a running node, so that they can be replayed against the same code.
+//! - The [`workbench`] compares other replication protocols with those of Trellis.
 
-/// Modules that were moved stay reachable under their old names.
+/// Keeps moved modules available at their released paths.
 macro_rules! moved {
     ($($old:ident => $($new:ident)::+,)+) => {
         $(
@@ -52,7 +54,7 @@ moved! {
     world => worlds::rows,
 }
 
-/// Searches, as they were named before.
+/// The search types and functions, at their released path.
 #[deprecated(note = "this module has moved")]
 #[doc(hidden)]
 pub mod check {

@@ -1,4 +1,4 @@
-//! The program `trellis-model`: lists, checks and explores the claims about the protocols.
+//! The `trellis-model` binary, which lists, checks and explores the claims about the protocols.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use trellis_model::search::check::Engine;
 use trellis_model::sweep;
 use trellis_model::workbench::measure::zones::Zones;
 
-/// A search spends a fifth of its time in glibc's allocator.
+/// With glibc's allocator, a search spends a fifth of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -123,7 +123,7 @@ fn main() -> ExitCode {
     match run(Arguments::parse().command) {
         Ok(Outcome::AsClaimed) => ExitCode::SUCCESS,
         Ok(Outcome::Otherwise) => ExitCode::FAILURE,
-        // The reader of the output may stop reading.
+        // The reader of the output, such as `head`, may exit early.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => clap::Error::raw(clap::error::ErrorKind::Io, format!("{error}\n")).exit(),
     }
@@ -148,10 +148,10 @@ fn run(command: Command) -> io::Result<Outcome> {
                 if is_title {
                     of.title() == size
                 } else {
-                    is_meant(of, &size)
+                    matches_size(of, &size)
                 }
             };
-            any_size(&claims, chosen)?;
+            first_selected_size(&claims, chosen)?;
             let mut outcome = Outcome::AsClaimed;
             for claim in claims.iter().filter(|claim| claim.sizes.iter().any(chosen)) {
                 outcome = outcome.and(program::check(out, claim, chosen, engine, save.as_deref())?);
@@ -161,7 +161,7 @@ fn run(command: Command) -> io::Result<Outcome> {
         Command::Sweep(options) => sweep::run(out, &options),
         Command::Explore { claim, size, address } => {
             let claims = claims(&claim)?;
-            let size = any_size(&claims, |of| size.is_empty() || is_meant(of, &size))?;
+            let size = first_selected_size(&claims, |of| size.is_empty() || matches_size(of, &size))?;
             program::explore(out, size, &address).map(|()| Outcome::AsClaimed)
         }
         Command::Replay { path, mermaid, svg } if path.is_dir() => match (mermaid, svg) {
@@ -197,8 +197,8 @@ fn claims(name: &str) -> io::Result<Vec<Claim>> {
     Ok(vec![found])
 }
 
-/// The first size that is meant. Where none is, nothing would be checked, and that is no success.
-fn any_size(claims: &[Claim], chosen: impl Fn(&Size) -> bool) -> io::Result<&Size> {
+/// Returns the first selected size. Selecting none is an error, because a run that checks nothing must not succeed.
+fn first_selected_size(claims: &[Claim], chosen: impl Fn(&Size) -> bool) -> io::Result<&Size> {
     let sizes = || claims.iter().flat_map(|claim| &claim.sizes);
     sizes().find(|size| chosen(size)).ok_or_else(|| {
         let titles: Vec<String> = sizes().map(|size| format!("\n    {}", size.title())).collect();
@@ -209,7 +209,7 @@ fn any_size(claims: &[Claim], chosen: impl Fn(&Size) -> bool) -> io::Result<&Siz
     })
 }
 
-fn is_meant(size: &Size, wanted: &str) -> bool {
+fn matches_size(size: &Size, wanted: &str) -> bool {
     match (wanted, size.effort) {
         ("small", effort) => effort == Effort::Small,
         ("large", effort) => effort == Effort::Large,

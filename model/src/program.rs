@@ -1,4 +1,4 @@
-//! What the program does, apart from reading its arguments.
+//! The commands of the `trellis-model` binary, without the argument parsing.
 
 use std::fs;
 use std::io::{self, Write};
@@ -11,23 +11,23 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use stateright::Model;
 
 use crate::claim::transcript::{ReplayError, Scenario, Walk};
-use crate::claim::{self, Claim, Effort, Mutant, Report, Size, Subject, Way};
+use crate::claim::{self, Claim, Counterexample, Effort, Mutant, Report, Size, Subject};
 use crate::search::check::{Engine, Failure, Search};
 use crate::story::svg::Picture;
 use crate::trace;
 use crate::workbench::trial::Verdict;
 
-/// Did everything come out as it must?
+/// Whether the results of a command were the expected ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Yes.
+    /// All results were as expected.
     AsClaimed,
-    /// No: a claim failed, or a mutant survived.
+    /// A claim failed, or a mutant survived.
     Otherwise,
 }
 
 impl Outcome {
-    /// Both.
+    /// Combines two outcomes. The result is a success only if both are.
     pub fn and(self, other: Outcome) -> Outcome {
         if other == Outcome::AsClaimed { self } else { other }
     }
@@ -47,12 +47,13 @@ pub fn list(out: &mut impl Write) -> io::Result<()> {
             )?;
         }
         let mutants: Vec<&str> = claim.mutants.iter().map(|mutant| mutant.name).collect();
-        writeln!(out, "    notices {}", mutants.join(", "))?;
+        writeln!(out, "    detects {}", mutants.join(", "))?;
     }
     Ok(())
 }
 
-/// Checks the sizes of a claim that are of this effort and whose title contains `wanted`.
+/// Checks the sizes of `claim` that `chosen` selects, and prints the results. Writes the first counterexample to
+/// `save`.
 pub fn check(
     out: &mut impl Write,
     claim: &Claim,
@@ -64,41 +65,46 @@ pub fn check(
     writeln!(out, "{}: {}", claim.name, claim.sentence)?;
     for size in claim.sizes.iter().filter(|size| chosen(size)) {
         let (report, took) = timed(|| size.search_as(engine.of(size.search)));
-        let right = is_right(size, &report);
-        let word = match (right, size.verdict()) {
+        let as_recorded = is_as_recorded(size, &report);
+        let word = match (as_recorded, size.verdict()) {
             (true, Verdict::Kept) if report.complete => "holds",
             (true, Verdict::Kept) => "nothing found",
             (true, Verdict::Broken) => "violated, as known:",
             (false, _) => "FAILS",
         };
         writeln!(out, "    {word}  {:<62} {}", size.title(), measured(&report, took))?;
-        if let Some(why) = otherwise(size, &report) {
+        if let Some(why) = explain_difference(size, &report) {
             writeln!(out, "    {why}")?;
         }
         if let Some(failure) = report.failure {
-            let failure = nearest(size, engine).unwrap_or(failure);
-            // The next one would take its place.
-            tell(out, (claim.name, &size.title()), failure, save.take())?;
+            let failure = shortest_failure(size, engine).unwrap_or(failure);
+            // Only the first counterexample is saved, because a later one would overwrite it.
+            print_failure(out, (claim.name, &size.title()), failure, save.take())?;
         } else if !report.never.is_empty() {
             writeln!(out, "    never happened: {}", report.never.join(", "))?;
         }
-        outcome = outcome.and(if right { Outcome::AsClaimed } else { Outcome::Otherwise });
+        outcome = outcome.and(if as_recorded {
+            Outcome::AsClaimed
+        } else {
+            Outcome::Otherwise
+        });
     }
     Ok(outcome)
 }
 
-/// The nearest failure of a size whose search goes into depth: the way that such a search finds is long. Nothing, if there
-/// is none among the nearest states, or if the search does not go into depth.
-fn nearest(size: &Size, engine: Engine) -> Option<Failure<Way>> {
-    const MOST_STATES: usize = 1_000_000;
+/// Searches breadth first for a short counterexample, because those of a depth-first search are long.
+///
+/// Returns `None` if the size is not searched depth first, or if no violation is found within the state limit.
+fn shortest_failure(size: &Size, engine: Engine) -> Option<Failure<Counterexample>> {
+    const MAX_STATES: usize = 1_000_000;
     match engine.of(size.search) {
-        Search::Exhaustive => size.search_as(Search::Nearest(MOST_STATES)).failure,
+        Search::Exhaustive => size.search_as(Search::Nearest(MAX_STATES)).failure,
         Search::Nearest(_) | Search::Plain(_) | Search::Strides | Search::Walks { .. } | Search::Biased { .. } => None,
     }
 }
 
-/// Does a report say what the size claims?
-pub fn is_right(size: &Size, report: &Report) -> bool {
+/// Returns whether a report has the verdict and the state count that are recorded for the size.
+pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
     let counted = size.unique.is_none_or(|unique| unique == report.unique);
     match size.verdict() {
         Verdict::Kept => report.failure.is_none() && counted && (report.never.is_empty() || !report.complete),
@@ -106,8 +112,8 @@ pub fn is_right(size: &Size, report: &Report) -> bool {
     }
 }
 
-/// What is not as it is recorded, although nothing is violated.
-fn otherwise(size: &Size, report: &Report) -> Option<String> {
+/// Explains how a report without a violation differs from the recorded result, if it does.
+fn explain_difference(size: &Size, report: &Report) -> Option<String> {
     let unique = size.unique.filter(|unique| *unique != report.unique);
     match size.verdict() {
         _ if report.failure.is_some() => None,
@@ -119,7 +125,7 @@ fn otherwise(size: &Size, report: &Report) -> Option<String> {
     }
 }
 
-/// Looks for every mutant.
+/// Checks that each mutant, or only the one named `wanted`, violates its claim.
 pub fn mutants(out: &mut impl Write, wanted: Option<&str>, save: Option<&Path>) -> io::Result<Outcome> {
     let (mut caught, mut all) = (0, 0);
     let claims = claim::all();
@@ -145,7 +151,7 @@ pub fn mutants(out: &mut impl Write, wanted: Option<&str>, save: Option<&Path>) 
             all += 1;
             caught += usize::from(report.failure.is_some());
             if let (Some(_), Some(failure)) = (wanted, report.failure) {
-                tell(out, (claim.name, mutant.name), failure, save)?;
+                print_failure(out, (claim.name, mutant.name), failure, save)?;
             }
         }
     }
@@ -157,12 +163,12 @@ pub fn mutants(out: &mut impl Write, wanted: Option<&str>, save: Option<&Path>) 
     })
 }
 
-/// Walks a saved scenario again, and draws it where that is wanted.
+/// Replays a saved scenario, and optionally writes it as a Mermaid diagram and as an SVG image.
 pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Option<&Path>) -> io::Result<Outcome> {
-    let saved = fs::read(file).map_err(|error| about(file, &error))?;
+    let saved = fs::read(file).map_err(|error| with_path(file, &error))?;
     let named: Scenario<IgnoredAny> = serde_json::from_slice(&saved).map_err(|error| {
         let error = format!("not a scenario written by `--save` ({error}); to replay traces, specify their directory");
-        about(file, &io::Error::other(error))
+        with_path(file, &io::Error::other(error))
     })?;
     let drawings = Drawings { mermaid, svg };
     match named.subject() {
@@ -194,16 +200,16 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
     }
 }
 
-/// An error of a file does not say of which.
-fn about(file: &Path, error: &io::Error) -> io::Error {
+/// Adds the path to an I/O error, which does not include it.
+fn with_path(file: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", file.display()))
 }
 
 fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    fs::write(file, bytes).map_err(|error| about(file, &error))
+    fs::write(file, bytes).map_err(|error| with_path(file, &error))
 }
 
-/// Where a scenario is drawn, if anywhere.
+/// The files to which the diagrams of a scenario are written.
 struct Drawings<'a> {
     mermaid: Option<&'a Path>,
     svg: Option<&'a Path>,
@@ -236,10 +242,10 @@ fn replay_by<A: DeserializeOwned, V>(
     }
 }
 
-/// Takes the steps of recorded traces again.
-pub fn replay_traces(out: &mut impl Write, folder: &Path) -> io::Result<Outcome> {
+/// Replays the traces in a directory, and prints the result.
+pub fn replay_traces(out: &mut impl Write, directory: &Path) -> io::Result<Outcome> {
     let mut failure = None;
-    let parts = trace::read_folder(folder)?.map_while(|part| part.map_err(|error| failure = Some(error)).ok());
+    let parts = trace::read_directory(directory)?.map_while(|part| part.map_err(|error| failure = Some(error)).ok());
     let replayed = trace::replay(parts);
     if let Some(error) = failure {
         return Err(error);
@@ -254,10 +260,10 @@ pub fn replay_traces(out: &mut impl Write, folder: &Path) -> io::Result<Outcome>
 
 /// Serves stateright's explorer until it is interrupted.
 pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<()> {
-    // The explorer ends with a panic where it cannot listen.
+    // Test the address first, because the explorer panics if it cannot listen.
     TcpListener::bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
     writeln!(out, "{} at http://{address}", size.title())?;
-    // Unsorted, so that a node keeps its name from step to step.
+    // Replicas are not sorted, so that each keeps its name from step to step.
     match size.subject(None) {
         Subject::Rows(world) => _ = world.unsorted().checker().serve(address),
         Subject::Blocks(world) => _ = world.unsorted().checker().serve(address),
@@ -282,33 +288,33 @@ pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<(
     Ok(())
 }
 
-/// Tells of a failure in the world of that claim and name.
-fn tell(
+/// Prints a counterexample for the given claim and the given size or mutant, and optionally saves it.
+fn print_failure(
     out: &mut impl Write,
     (claim, name): (&str, &str),
-    failure: Failure<Way>,
+    failure: Failure<Counterexample>,
     save: Option<&Path>,
 ) -> io::Result<()> {
     let subject = claim::find(claim).and_then(|claim| claim.subject(name));
     match (failure.way, subject) {
-        (Way::Walked(trace), Some(Subject::Rows(world))) => {
+        (Counterexample::Walked(trace), Some(Subject::Rows(world))) => {
             let scenario = Scenario::of(claim, name, &*world, trace);
-            tell_scenario(out, &scenario, scenario.replay_in(&*world), save)
+            print_scenario(out, &scenario, scenario.replay_in(&*world), save)
         }
-        (Way::Blocks(trace), Some(Subject::Blocks(world))) => {
+        (Counterexample::Blocks(trace), Some(Subject::Blocks(world))) => {
             let scenario = Scenario::of(claim, name, &world, trace);
-            tell_scenario(out, &scenario, scenario.replay_in(&world), save)
+            print_scenario(out, &scenario, scenario.replay_in(&world), save)
         }
-        (Way::Bench(steps), Some(Subject::Bench(case))) => {
+        (Counterexample::Bench(steps), Some(Subject::Bench(case))) => {
             let scenario = Scenario {
                 claim: claim.to_owned(),
                 world: name.to_owned(),
                 start: 0,
                 steps,
             };
-            tell_scenario(out, &scenario, case.replay(&scenario), save)
+            print_scenario(out, &scenario, case.replay(&scenario), save)
         }
-        (Way::Told(text), _) => {
+        (Counterexample::Told(text), _) => {
             writeln!(out, "{text}\nviolated: {}", failure.property)?;
             match save {
                 Some(_) => Err(io::Error::other(
@@ -317,13 +323,13 @@ fn tell(
                 None => Ok(()),
             }
         }
-        (Way::Walked(_) | Way::Blocks(_) | Way::Bench(_), _) => Err(io::Error::other(format!(
-            "claim {claim} has no matching size or mutant named {name}"
-        ))),
+        (Counterexample::Walked(_) | Counterexample::Blocks(_) | Counterexample::Bench(_), _) => Err(io::Error::other(
+            format!("claim {claim} has no matching size or mutant named {name}"),
+        )),
     }
 }
 
-pub(crate) fn tell_scenario<A: Serialize, V>(
+pub(crate) fn print_scenario<A: Serialize, V>(
     out: &mut impl Write,
     scenario: &Scenario<A>,
     walked: Result<Walk<V>, ReplayError>,
@@ -391,3 +397,7 @@ fn searched(size: &Size) -> String {
         (Search::Biased { walks, .. }, None) => format!("{walks} biased random walks"),
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::is_as_recorded as is_right;

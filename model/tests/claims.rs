@@ -1,12 +1,12 @@
-//! Every claim at its small sizes, and every mutant.
+//! Checks every claim at its small sizes, and every mutant.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use trellis_model::claim::transcript::Scenario;
-use trellis_model::claim::{self, Claim, Effort, Particulars, Way};
-use trellis_model::program::is_right;
+use trellis_model::claim::{self, Claim, Counterexample, Effort, WorldConfig};
+use trellis_model::program::is_as_recorded;
 use trellis_model::search::check::Search;
 use trellis_model::workbench::trial::Verdict;
 use trellis_model::worlds::rows;
@@ -14,16 +14,16 @@ use trellis_model::worlds::rows::search::search;
 use trellis_model::worlds::rules::FLAWS;
 use trellis_spec::flaw::Flaw;
 
-/// A search spends a fifth of its time in glibc's allocator.
+/// With glibc's allocator, a search spends a fifth of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn hold(name: &str) {
-    let claim: Claim = claim::find(name).expect("a claim of that name");
+fn check_claim(name: &str) {
+    let claim: Claim = claim::find(name).expect("the claim exists");
     let small: Vec<_> = claim.sizes.iter().filter(|size| size.effort == Effort::Small).collect();
     assert!(
         !small.is_empty() && !claim.mutants.is_empty(),
-        "{name} is checked nowhere or notices nothing"
+        "{name} has no small size or no mutant"
     );
     for size in small {
         let report = size.search();
@@ -33,203 +33,203 @@ fn hold(name: &str) {
             assert!(complete, "{name} {}: {:?}", size.title(), report.failure);
             assert_eq!(Some(report.unique), size.unique, "{name} {}", size.title());
         }
-        let right = is_right(size, &report);
-        assert!(right, "{name} {} never: {:?}", size.title(), report.never);
+        let as_recorded = is_as_recorded(size, &report);
+        assert!(as_recorded, "{name} {} never: {:?}", size.title(), report.never);
     }
     for mutant in &claim.mutants {
         let report = mutant.search();
-        assert!(report.failure.is_some(), "{name} does not notice {}", mutant.name);
+        assert!(report.failure.is_some(), "{name} does not detect {}", mutant.name);
     }
 }
 
 #[test]
 fn c1_read_after_write() {
-    hold("C1");
+    check_claim("C1");
 }
 
 #[test]
 fn c2_read_after_read() {
-    hold("C2");
+    check_claim("C2");
 }
 
 #[test]
 fn c3_unconditional() {
-    hold("C3");
+    check_claim("C3");
 }
 
 #[test]
 fn c4_conditional() {
-    hold("C4");
+    check_claim("C4");
 }
 
 #[test]
-fn c5_told_right() {
-    hold("C5");
+fn c5_conditional_results() {
+    check_claim("C5");
 }
 
 #[test]
 fn c10_blocks() {
-    hold("C10");
+    check_claim("C10");
 }
 
 #[test]
 fn c11_listing() {
-    hold("C11");
+    check_claim("C11");
 }
 
 #[test]
 fn c12_deletion() {
-    hold("C12");
+    check_claim("C12");
 }
 
 #[test]
 fn c13_force() {
-    hold("C13");
+    check_claim("C13");
 }
 
 #[test]
 fn c14_events() {
-    hold("C14");
+    check_claim("C14");
 }
 
 #[test]
 fn c15_corruption() {
-    hold("C15");
+    check_claim("C15");
 }
 
 #[test]
 fn c6_transition() {
-    hold("C6");
+    check_claim("C6");
 }
 
 #[test]
-fn c7_copies() {
-    hold("C7");
+fn c7_replicas() {
+    check_claim("C7");
 }
 
 #[test]
-fn c8_moves_on() {
-    hold("C8");
+fn c8_liveness() {
+    check_claim("C8");
 }
 
 #[test]
 fn c9_tombstones() {
-    hold("C9");
+    check_claim("C9");
 }
 
 #[test]
 fn v1_versions_linearizable() {
-    hold("V1");
+    check_claim("V1");
 }
 
 #[test]
 fn v2_versions_durable() {
-    hold("V2");
+    check_claim("V2");
 }
 
 #[test]
 fn v3_versions_ordered() {
-    hold("V3");
+    check_claim("V3");
 }
 
 #[test]
 fn v4_versions_atomic_listing() {
-    hold("V4");
+    check_claim("V4");
 }
 
 #[test]
 fn v5_versions_locked() {
-    hold("V5");
+    check_claim("V5");
 }
 
 #[test]
 fn v6_versions_keep_their_blocks() {
-    hold("V6");
+    check_claim("V6");
 }
 
 #[test]
 fn v7_enabling_versioning() {
-    hold("V7");
+    check_claim("V7");
 }
 
 #[test]
 fn k1_item_reads_acknowledged() {
-    hold("K1");
+    check_claim("K1");
 }
 
 #[test]
 fn k2_item_replaced_stays_gone() {
-    hold("K2");
+    check_claim("K2");
 }
 
 #[test]
 fn k3_item_reads_monotonic() {
-    hold("K3");
+    check_claim("K3");
 }
 
 #[test]
 fn k4_item_polls() {
-    hold("K4");
+    check_claim("K4");
 }
 
 #[test]
 fn k5_item_tokens() {
-    hold("K5");
+    check_claim("K5");
 }
 
 #[test]
 fn k6_item_index() {
-    hold("K6");
+    check_claim("K6");
 }
 
 #[test]
 fn s1_registers_across_moves() {
-    hold("S1");
+    check_claim("S1");
 }
 
 #[test]
 fn s2_tombstones_and_blocks_across_moves() {
-    hold("S2");
+    check_claim("S2");
 }
 
 #[test]
 fn s3_listings_and_deletion_across_moves() {
-    hold("S3");
+    check_claim("S3");
 }
 
 #[test]
 fn s4_versions_across_moves() {
-    hold("S4");
+    check_claim("S4");
 }
 
 #[test]
 fn q1_search() {
-    hold("Q1");
+    check_claim("Q1");
 }
 
 #[test]
 fn l1_local_reads_chosen() {
-    hold("L1");
+    check_claim("L1");
 }
 
 #[test]
 fn l2_local_reads_bounded() {
-    hold("L2");
+    check_claim("L2");
 }
 
 #[test]
 fn l3_offline_reads() {
-    hold("L3");
+    check_claim("L3");
 }
 
 #[test]
 fn l4_session_reads() {
-    hold("L4");
+    check_claim("L4");
 }
 
 #[test]
 fn a2_content_addressed_reads() {
-    hold("A2");
+    check_claim("A2");
 }
 
 /// Defines a test for each supporting claim and workbench protocol. The claim has the name of the test, with hyphens for underscores.
@@ -238,7 +238,7 @@ macro_rules! claim_tests {
         $(
             #[test]
             fn $test() {
-                hold(&stringify!($test).replace('_', "-"));
+                check_claim(&stringify!($test).replace('_', "-"));
             }
         )+
     };
@@ -279,48 +279,53 @@ claim_tests! {
     k2v,
 }
 
-/// The mutant's world lacks another guard as well, so its way must lead nowhere where that one alone is missing.
+/// The mutant's world has a second guard removed. Its counterexample must not be a violation without only that guard.
 #[test]
-fn a_proposal_kept_across_views_is_what_its_mutant_shows() {
-    let claim = claim::find("C6").expect("a claim of that name");
+fn counterexample_of_proposal_kept_across_views_needs_its_flaw() {
+    let claim = claim::find("C6").expect("the claim exists");
     let mut mutants = claim.mutants.iter();
     let kept = mutants.find(|mutant| mutant.name == "proposal-kept-across-views");
-    let kept = kept.expect("there is one");
-    let Way::Walked(trace) = kept.search().failure.expect("it is noticed").way else {
-        panic!("ways of rows can be walked")
+    let kept = kept.expect("the claim or mutant exists");
+    let Counterexample::Walked(trace) = kept.search().failure.expect("the mutant is detected").way else {
+        panic!("a counterexample in the world of rows has a trace")
     };
-    let scenario = Scenario::of(claim.name, kept.name, &kept.world().expect("it has rows"), trace);
-    let walked = scenario.replay_in(&kept.size.world().expect("it has rows"));
+    let scenario = Scenario::of(
+        claim.name,
+        kept.name,
+        &kept.world().expect("the world is a world of rows"),
+        trace,
+    );
+    let walked = scenario.replay_in(&kept.size.world().expect("the world is a world of rows"));
     assert!(walked.is_err() || walked.is_ok_and(|walk| walk.verdict == rows::Verdict::AnswersRight));
 }
 
-/// No size of their claims has the worlds of these mutants, so that something else might be wrong there.
+/// No size uses the worlds of these mutants, so a violation there could have a cause other than the flaw.
 #[test]
-fn worlds_that_only_mutants_have_are_right_without_their_flaws() {
+fn worlds_used_only_by_mutants_pass_without_the_flaw() {
     for (claim, name) in [
         ("C11", "page-of-oldest-layout"),
         ("C11", "new-owner-not-repaired"),
         ("progress", "gateways-elect"),
     ] {
-        let claim = claim::find(claim).expect("a claim of that name");
+        let claim = claim::find(claim).expect("the claim exists");
         let mutant = claim.mutants.iter().find(|mutant| mutant.name == name);
-        let report = mutant.expect("a mutant of that name").size.search();
+        let report = mutant.expect("the mutant exists").size.search();
         assert!(report.complete, "{name}: {:?}", report.failure);
     }
-    // These are too large for that, and are walked as their mutants are.
+    // These worlds are too large for an exhaustive search, so they get random walks, as their mutants do.
     for name in ["new-owner-keeps-deleted", "new-owner-hides-tombstone"] {
-        let claim = claim::find("C11").expect("a claim of that name");
+        let claim = claim::find("C11").expect("the claim exists");
         let mutant = claim.mutants.into_iter().find(|mutant| mutant.name == name);
-        let mut size = mutant.expect("a mutant of that name").size;
+        let mut size = mutant.expect("the mutant exists").size;
         size.search = Search::Biased { seed: 6, walks: 3_000 };
         let report = size.search();
         assert!(report.failure.is_none(), "{name}: {:?}", report.failure);
     }
 }
 
-/// Nodes let unconditional writes try again, and most mutants are looked for where they do not.
+/// Nodes use available mode by default, but most mutants are checked in strict mode.
 #[test]
-fn flaws_are_noticed_where_writes_try_again_while_layouts_move() {
+fn flaws_are_detected_in_available_mode_during_transitions() {
     use Flaw::{
         AnswersKeptAcrossViews, EarlierMajorityCounts, FloorNotSynced, FloorUnchecked, ForgetsAfterMajority,
         ForgetsWhilePulling, PullDoesNotWedge, QuorumOfNewest, ReadOfOldest, ServesOlderLo,
@@ -348,7 +353,7 @@ fn flaws_are_noticed_where_writes_try_again_while_layouts_move() {
         ("C9", "W;DEL|W;R (available, ABC, then BCD)", &[ForgetsAfterMajority]),
     ];
     for (claim, title, flaws) in sizes {
-        let claim = claim::find(claim).expect("a claim of that name");
+        let claim = claim::find(claim).expect("the claim exists");
         let size = claim.sizes.iter().find(|size| size.title() == title);
         let size = size.expect("a size with that title");
         // Some appear only after thousands of walks. A search ends at its first violation.
@@ -357,25 +362,25 @@ fn flaws_are_noticed_where_writes_try_again_while_layouts_move() {
             *walks *= 20;
         }
         for flaw in flaws {
-            let world = size.subject(Some(*flaw)).rows().expect("it has rows");
-            let noticed = search(&world, longer).failure.is_some();
-            assert!(noticed, "{title} without guard {}", *flaw as u16);
+            let world = size.subject(Some(*flaw)).rows().expect("the world is a world of rows");
+            let detected = search(&world, longer).failure.is_some();
+            assert!(detected, "{title} without guard {}", *flaw as u16);
         }
     }
 }
 
 #[test]
-fn the_page_of_layouts_has_every_mutant_once() {
+fn layout_checks_page_lists_every_mutant_once() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/layout-checks.md");
-    let page = fs::read_to_string(file).expect("there is a page");
+    let page = fs::read_to_string(file).expect("the documentation page exists");
     let (_, rest) = page
         .split_once("### All mutants, by what goes wrong\n")
-        .expect("it has the table");
-    let (table, _) = rest.split_once("\n## ").expect("more follows");
+        .expect("the page has the table of mutants");
+    let (table, _) = rest.split_once("\n## ").expect("another section follows the table");
     let mut listed: Vec<&str> = table.split('`').skip(1).step_by(2).collect();
     let claims = claim::all();
     let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-    let ours = mutants.filter(|mutant| !matches!(mutant.size.particulars, Particulars::Bench(_)));
+    let ours = mutants.filter(|mutant| !matches!(mutant.size.particulars, WorldConfig::Bench(_)));
     let mut known: Vec<&str> = ours.map(|mutant| mutant.name).collect();
     listed.sort_unstable();
     known.sort_unstable();

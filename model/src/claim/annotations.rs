@@ -2,7 +2,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Particulars, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 const READER: &str = "a deletion, and a reader after a legal hold";
 const DENIAL: &str = "a deletion, and a second one after a legal hold";
@@ -10,7 +10,7 @@ const CLOCK: &str = "a deletion through a node whose clock is ahead";
 
 fn size(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Size {
     Size {
-        particulars: Particulars::Annotations,
+        particulars: WorldConfig::Annotations,
         ..Size::events(script, about, unique)
     }
 }

@@ -1,10 +1,10 @@
-//! What is current can be read: none of its blocks is ever deleted. What is dead goes.
+//! C10: no block of a current version is deleted, and unreferenced blocks are reclaimed.
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Particulars, Size};
+use super::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
-use crate::worlds::blocks::{Changes, Drains, Lock, Losses, Moves, Patience, Plan, Program};
+use crate::worlds::blocks::{Changes, Drains, Lock, Losses, Moves, Plan, Program, StragglerTimeout};
 
 use Program::{Abort, Change, Copy, Delete, DropBucket, Finish, Put, Resume, Upload};
 
@@ -51,9 +51,9 @@ fn sizes() -> Vec<Size> {
         losses: Losses::Allowed,
         ..PUT_DELETE
     };
-    let patient = Plan {
+    let impatient = Plan {
         stamps: 2,
-        patience: Patience::Short,
+        patience: StragglerTimeout::Short,
         ..PUT_DELETE
     };
     let twice = Plan {
@@ -61,7 +61,7 @@ fn sizes() -> Vec<Size> {
         ..PUT_DELETE
     };
     let both = Plan::of(&[Put, Put]);
-    let given_up = Plan::of(&[Upload, Abort]);
+    let aborted = Plan::of(&[Upload, Abort]);
     let slow = Plan {
         moves: Moves::WithoutOne,
         ..MOVE
@@ -115,9 +115,9 @@ fn sizes() -> Vec<Size> {
             "processes that do not wait",
             None,
             Search::Nearest(1_000_000),
-            patient,
+            impatient,
         ),
-        large("U|A", "an upload from begin to end", None, walks(), given_up),
+        large("U|A", "an upload from begin to end", None, walks(), aborted),
         large(
             "P",
             "the partition moves while the collector asks",
@@ -145,25 +145,25 @@ fn mutants() -> Vec<Mutant> {
     vec![
         Mutant::rule(
             Flaw::DataBeforeReference,
-            hunt("P|D", "a crash within storing", crashed),
+            mutant_size("P|D", "a crash within storing", crashed),
         ),
         Mutant::rule(
             Flaw::ReferenceWithoutData,
-            hunt("P|C", "a copy of what may be collected", PUT_COPY),
+            mutant_size("P|C", "a copy of what may be collected", PUT_COPY),
         ),
-        Mutant::rule(Flaw::ProposedBeyondUntil, hunt("P|D", "a retry", retried)),
-        Mutant::rule(Flaw::DroppedWithoutFence, hunt("P|D", "one inquiry", PUT_DELETE)),
+        Mutant::rule(Flaw::ProposedBeyondUntil, mutant_size("P|D", "a retry", retried)),
+        Mutant::rule(Flaw::DroppedWithoutFence, mutant_size("P|D", "one inquiry", PUT_DELETE)),
         Mutant::rule(
             Flaw::UploadDecidesAlone,
-            hunt("R", "an upload given up while its object is written", RESUME),
+            mutant_size("R", "an upload given up while its object is written", RESUME),
         ),
         Mutant::rule(
             Flaw::BucketGoneWhenClaimed,
-            hunt("F|B", "an upload completed while its bucket is deleted", FINISH_DROP),
+            mutant_size("F|B", "an upload completed while its bucket is deleted", FINISH_DROP),
         ),
         Mutant::rule(
             Flaw::UploadOutlivesBucket,
-            hunt(
+            mutant_size(
                 "F|B",
                 "an upload completed while its bucket is deleted; space comes back",
                 Plan {
@@ -172,13 +172,16 @@ fn mutants() -> Vec<Mutant> {
                 },
             ),
         ),
-        Mutant::rule(Flaw::BlockNewestSetOnly, hunt("P", "the partition moves", MOVE)),
-        Mutant::rule(Flaw::BlockSyncFromOne, hunt("P", "the partition moves", MOVE)),
-        Mutant::rule(Flaw::BlockSyncedWithoutData, hunt("P", "the partition moves", MOVE)),
-        Mutant::around(
+        Mutant::rule(Flaw::BlockNewestSetOnly, mutant_size("P", "the partition moves", MOVE)),
+        Mutant::rule(Flaw::BlockSyncFromOne, mutant_size("P", "the partition moves", MOVE)),
+        Mutant::rule(
+            Flaw::BlockSyncedWithoutData,
+            mutant_size("P", "the partition moves", MOVE),
+        ),
+        Mutant::configured(
             "changed-whatever-is-there",
             "a version may be proposed again at any time, but only on a row where it was found",
-            hunt(
+            mutant_size(
                 "T|D",
                 "tags of an old object change without a look at what is there",
                 Plan {
@@ -187,25 +190,25 @@ fn mutants() -> Vec<Mutant> {
                 },
             ),
         ),
-        Mutant::around(
+        Mutant::configured(
             "block-lock-not-held",
             "the lock for adding references is held from the check until the deletion",
-            hunt("P|C", "a copy of what may be collected, no lock", unlocked),
+            mutant_size("P|C", "a copy of what may be collected, no lock", unlocked),
         ),
-        Mutant::around(
+        Mutant::configured(
             "block-views-unchecked",
             "a node rejects a store request with an older view than its own",
-            hunt("P", "the partition moves, views unchecked", moves(Moves::Unchecked)),
+            mutant_size("P", "the partition moves, views unchecked", moves(Moves::Unchecked)),
         ),
-        Mutant::around(
+        Mutant::configured(
             "block-pull-unwedged",
             "a pull makes its source adopt the puller's view",
-            hunt("P", "the partition moves, pulls change nothing", moves(Moves::Unwedged)),
+            mutant_size("P", "the partition moves, pulls change nothing", moves(Moves::Unwedged)),
         ),
-        Mutant::around(
+        Mutant::configured(
             "block-retired-at-one",
             "the older set retires when a majority of the newer is synced",
-            hunt(
+            mutant_size(
                 "P",
                 "the partition moves, one synced owner is enough",
                 moves(Moves::RetiredAtOne),
@@ -219,7 +222,7 @@ fn small(script: &'static str, about: &'static str, unique: usize, plan: Plan) -
         script,
         about,
         replicas: 3,
-        particulars: Particulars::Blocks(plan),
+        particulars: WorldConfig::Blocks(plan),
         search: Search::Exhaustive,
         unique: Some(unique),
         took_s: None,
@@ -249,7 +252,7 @@ fn walks() -> Search {
     }
 }
 
-fn hunt(script: &'static str, about: &'static str, plan: Plan) -> Size {
-    const MOST_STATES: usize = 10_000_000;
-    large(script, about, None, Search::Nearest(MOST_STATES), plan)
+fn mutant_size(script: &'static str, about: &'static str, plan: Plan) -> Size {
+    const MAX_STATES: usize = 10_000_000;
+    large(script, about, None, Search::Nearest(MAX_STATES), plan)
 }

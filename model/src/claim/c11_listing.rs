@@ -5,7 +5,7 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use super::layout::c6_transition::OVERLAP;
-use super::{Claim, Mutant, Size, told};
+use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Action, Clocks, World};
 
@@ -38,61 +38,67 @@ pub(super) fn claim() -> Claim {
             )
             .took(108),
             Size::large("W;DEL|LIST;LIST", "strict", 629_663, strict),
-            Size::near("W|W|LIST;LIST", "strict", strict),
-            Size::near("W;DEL|W@1|LIST;R", "strict, one row a page", paged),
+            Size::long_breadth_first("W|W|LIST;LIST", "strict", strict),
+            Size::long_breadth_first("W;DEL|W@1|LIST;R", "strict, one row a page", paged),
             Size::large("W|INM|LIST", "strict", 2_222_789, strict),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::FilterBeforeMerge, Size::hunt("W;DEL|LIST;LIST", "strict", strict)),
-            Mutant::rule(Flaw::ListingWithoutRepair, Size::hunt("W|LIST;LIST", "strict", strict)),
+            Mutant::rule(
+                Flaw::FilterBeforeMerge,
+                Size::breadth_first("W;DEL|LIST;LIST", "strict", strict),
+            ),
+            Mutant::rule(
+                Flaw::ListingWithoutRepair,
+                Size::breadth_first("W|LIST;LIST", "strict", strict),
+            ),
             Mutant::rule(
                 Flaw::RepairLiveRowsOnly,
-                Size::hunt("W;DEL|LIST;LIST", "strict", strict),
+                Size::breadth_first("W;DEL|LIST;LIST", "strict", strict),
             ),
             Mutant::rule(
                 Flaw::MergeBeyondBound,
-                Size::hunt("W;W@1|LIST", "strict, one row a page", paged),
+                Size::breadth_first("W;W@1|LIST", "strict, one row a page", paged),
             ),
             Mutant::named(
                 "listing-repair-below-quorum",
                 "a repair needs a majority, not one less",
                 Flaw::WriteBackBelowQuorum,
-                Size::hunt("W|LIST;LIST", "strict", strict),
+                Size::breadth_first("W|LIST;LIST", "strict", strict),
             ),
-            Mutant::rule(Flaw::ListingFromOne, Size::hunt("W|LIST", "strict", strict)),
+            Mutant::rule(Flaw::ListingFromOne, Size::breadth_first("W|LIST", "strict", strict)),
             Mutant::rule(
                 Flaw::SkipWithoutDigest,
-                Size::hunt("W;DEL|LIST;LIST", "strict, skipping", skipping),
+                Size::breadth_first("W;DEL|LIST;LIST", "strict, skipping", skipping),
             ),
             Mutant::named(
                 "page-of-oldest-layout",
                 "a page comes from a majority of every active layout, not only of the oldest",
                 Flaw::ReadOfOldest,
-                Size::hunt("W;LIST", "strict, A, then B", one),
+                Size::breadth_first("W;LIST", "strict, A, then B", one),
             ),
             Mutant::named(
                 "new-owner-not-repaired",
                 "a row that is missing at a new owner is repaired there before a page is returned",
                 Flaw::ListingWithoutRepair,
-                Size::hunt("W|LIST;LIST", "strict, A, then B", one),
+                Size::breadth_first("W|LIST;LIST", "strict, A, then B", one),
             ),
             Mutant::named(
                 "new-owner-cuts-page",
                 "a page ends at the smallest bound of all owners, old and new",
                 Flaw::MergeBeyondBound,
-                Size::hunt("W;W@1|LIST", "strict, A, then B, one row a page", one_paged),
+                Size::breadth_first("W;W@1|LIST", "strict, A, then B, one row a page", one_paged),
             ),
             Mutant::named(
                 "new-owner-keeps-deleted",
                 "a row that is deleted at the old owners but not at a new one is repaired before a page is returned",
                 Flaw::RepairLiveRowsOnly,
-                Size::chase("W;DEL|LIST;LIST", "strict, A, then B", one),
+                Size::deep_walk("W;DEL|LIST;LIST", "strict, A, then B", one),
             ),
             Mutant::named(
                 "new-owner-hides-tombstone",
                 "a tombstone still applies when a new owner that has no rows yet replies",
                 Flaw::FilterBeforeMerge,
-                Size::chase(
+                Size::deep_walk(
                     "W;DEL|LIST;LIST",
                     "strict, A, then ABC, once half deleted",
                     half_deleted,
@@ -102,13 +108,14 @@ pub(super) fn claim() -> Claim {
                 "new-owner-repaired-below-quorum",
                 "a repair needs a majority of every active layout, not one less",
                 Flaw::WriteBackBelowQuorum,
-                Size::chase("W|LIST;LIST", "strict, A, then ABC", grown),
+                Size::deep_walk("W|LIST;LIST", "strict, A, then ABC", grown),
             ),
         ],
     }
 }
 
-/// B pulled what A held. A deletion has reached A alone, a listing heard A and C, and A is synced; C has no rows yet.
+/// B has pulled A's rows. A delete has reached only A, a listing has replies from A and C, and A is synced. C has no
+/// rows yet.
 const HALF_DELETED: [Action; 9] = [
     Action::Deliver { op: 0, column: 0 },
     Action::Learn { column: 1 },
@@ -124,7 +131,7 @@ const HALF_DELETED: [Action; 9] = [
 fn strict(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.claims = vec![Property::sometimes("a listing showed something", |_, state| {
-        told(
+        any_outcome(
             state,
             |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()),
         )
@@ -156,7 +163,7 @@ fn transit(world: &mut World, layouts: &[&[u8]]) {
     world.transit(layouts);
 }
 
-/// One replica in each layout: everything that goes wrong here does so between the two.
+/// One replica per layout, so that every violation is caused by the transition.
 fn one(world: &mut World) {
     transit(world, &[&[0], &[1]]);
 }

@@ -1,11 +1,11 @@
-//! C12: deleting a bucket and writing into it.
+//! C12: bucket deletion with concurrent writes.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use super::layout::c6_transition::OVERLAP;
-use super::{Claim, Mutant, Size, told};
+use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::listing::Suspects;
 use crate::search::check::Search;
@@ -25,40 +25,40 @@ pub(super) fn claim() -> Claim {
             Size::large("W|DROP;CDEL", "strict, clocks in order", 524_839, strict).took(10),
             Size::large("INM|DROP", "every order of clocks", 183_244, available).took(2),
             Size::large("W;DEL|DROP", "strict, clocks in order", 159_392, strict).took(4),
-            Size::near("W|DROP;DROP", "strict, clocks in order", strict),
-            Size::near("W|DEL|DROP", "strict, clocks in order", strict),
+            Size::long_breadth_first("W|DROP;DROP", "strict, clocks in order", strict),
+            Size::long_breadth_first("W|DEL|DROP", "strict, clocks in order", strict),
             Size::walk("W|DROP", "AB, then BC", 3_000, 83_280, moving).took(1),
             Size::long_walk("W|DROP", "ABC, then BCD, many walks", 2_450_617, moving_three).took(93),
-            Size::five("W|DROP|DROP", "strict", strict),
+            Size::five_replicas("W|DROP|DROP", "strict", strict),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::GateUnchecked,
-                Size::hunt("W|DROP", "strict, clocks in order", strict),
+                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
             ),
             Mutant::rule(
                 Flaw::ClosedGatePromises,
-                Size::hunt("W|DROP;CDEL", "strict, clocks in order, delays only", delays),
+                Size::breadth_first("W|DROP;CDEL", "strict, clocks in order, delays only", delays),
             ),
             Mutant::rule(
                 Flaw::ListBeforeGate,
-                Size::hunt("W|DROP", "strict, clocks in order", strict),
+                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
             ),
             Mutant::rule(
                 Flaw::DeletionSkipsSuspects,
-                Size::hunt("W|DROP", "strict, clocks in order", strict),
+                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "suspects-read-again",
                 "a deletion evaluates the rows that the counted replicas report, and queries no other replica about \
                  them",
-                Size::hunt("W|DROP", "strict, clocks in order, suspects read again", reading_again),
+                Size::breadth_first("W|DROP", "strict, clocks in order, suspects read again", reading_again),
             ),
-            Mutant::rule(Flaw::GateSettled, Size::chase("W|DROP", "AB, then BC", moving)),
-            Mutant::around(
+            Mutant::rule(Flaw::GateSettled, Size::deep_walk("W|DROP", "AB, then BC", moving)),
+            Mutant::configured(
                 "gate-not-synced",
                 "a new owner copies the gates together with the rows",
-                Size::chase("W|DROP", "A, then B, gates are not pulled", gate_not_pulled),
+                Size::deep_walk("W|DROP", "A, then B, gates are not pulled", gate_not_pulled),
             ),
             Mutant::rule(
                 Flaw::DeletionNotOwned,
@@ -67,7 +67,7 @@ pub(super) fn claim() -> Claim {
                         seed: 25,
                         states: 60_000_000,
                     },
-                    ..Size::hunt("DROP|W|DROP;DROP", "strict, clocks in order, delays only", delays)
+                    ..Size::breadth_first("DROP|W|DROP;DROP", "strict, clocks in order, delays only", delays)
                 },
             ),
         ],
@@ -77,10 +77,10 @@ pub(super) fn claim() -> Claim {
 fn available(world: &mut World) {
     world.claims = vec![
         Property::sometimes("a bucket was deleted", |_, state| {
-            told(state, |outcome| *outcome == Outcome::Dropped)
+            any_outcome(state, |outcome| *outcome == Outcome::Dropped)
         }),
         Property::sometimes("a write was acknowledged", |_, state| {
-            told(state, |outcome| *outcome == Outcome::Wrote)
+            any_outcome(state, |outcome| *outcome == Outcome::Wrote)
         }),
     ];
 }

@@ -1,4 +1,4 @@
-//! C14: changes of a row are told in the order in which they were made.
+//! C14: event notifications for a row are delivered in the order of its changes.
 
 use trellis_spec::flaw::Flaw;
 

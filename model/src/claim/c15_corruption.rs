@@ -32,26 +32,26 @@ pub(super) fn claim() -> Claim {
             Size::walk("W;R|INM;LIST", "ABC, then BCD, one corrupt row", 1_000, 50_023, moving).took(1),
             Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_975, exchanging).took(1),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, replaced),
-            Size::near("INM|INM|R", "strict, one corrupt row", corrupt),
+            Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::CorruptReadAsAbsent,
-                Size::hunt("W;R", "strict, one corrupt row", corrupt),
+                Size::breadth_first("W;R", "strict, one corrupt row", corrupt),
             ),
             Mutant::named(
                 "corrupt-listed-as-absent",
                 "a replica returns no page of a listing that covers a corrupt row",
                 Flaw::CorruptReadAsAbsent,
-                Size::hunt("W;LIST", "strict, one corrupt row", corrupt),
+                Size::breadth_first("W;LIST", "strict, one corrupt row", corrupt),
             ),
             Mutant::rule(
                 Flaw::CorruptPromisesAsAbsent,
-                Size::hunt("W|INM", "strict, one corrupt row", corrupt),
+                Size::breadth_first("W|INM", "strict, one corrupt row", corrupt),
             ),
             Mutant::rule(
                 Flaw::CorruptIgnoresCeiling,
-                Size::hunt("W;R|INM", "strict, one corrupt row", corrupt),
+                Size::breadth_first("W;R|INM", "strict, one corrupt row", corrupt),
             ),
         ],
     }

@@ -1,4 +1,4 @@
-//! C9: forgetting tombstones.
+//! C9: purging tombstones.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
@@ -22,7 +22,7 @@ pub(super) fn claim() -> Claim {
             Size::small("W;DEL|LIST", "strict, clocks in order", 43_209, ordered).took(1),
             Size::small("W;DEL;IM|W", "strict, object present", 117_065, present).took(2),
             Size::small("W;DEL;R", "A, then A again", 1_012, same).took(0),
-            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, 96_421, back).took(1),
+            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, 96_421, rejoining).took(1),
             Size::walk("W|DEL;R", "ABC, then BCD", 3_000, 139_519, overlap).took(2),
             Size::walk("INM|R;DEL;R", "ABC, then BCD", 3_000, 169_692, overlap).took(3),
             Size::walk(
@@ -33,7 +33,14 @@ pub(super) fn claim() -> Claim {
                 |world| c6_transition::compared(world, overlap),
             )
             .took(2),
-            Size::walk("W;DEL;R", "AB, then ABC, other rows too", 3_000, 120_106, crowded).took(2),
+            Size::walk(
+                "W;DEL;R",
+                "AB, then ABC, other rows too",
+                3_000,
+                120_106,
+                other_rows_purged,
+            )
+            .took(2),
             Size::small("W|DEL;R", "available, A, then A again", 7_331, |world| {
                 c6_transition::available(world, same)
             })
@@ -43,7 +50,7 @@ pub(super) fn claim() -> Claim {
             })
             .took(1),
             Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, 101_879, |world| {
-                c6_transition::available(world, back)
+                c6_transition::available(world, rejoining)
             })
             .took(1),
             Size::walk("W|DEL;R", "available, ABC, then BCD", 3_000, 141_724, |world| {
@@ -78,7 +85,7 @@ pub(super) fn claim() -> Claim {
             Size::large("DEL|INM|W;R", "strict, clocks in order", None, ordered),
             Size::large("INM|R;CDEL|R", "strict, clocks in order", None, ordered),
             Size::large("W;DEL;R", "ABC, then A", None, fewer),
-            Size::large("W;DEL;R", "AB, A, AB", None, back),
+            Size::large("W;DEL;R", "AB, A, AB", None, rejoining),
             Size::large("W;DEL|R", "AB, then BC", None, two),
             Size::long_walk("W|R;DEL;R", "ABC, then BCD, many walks", 2_447_217, overlap).took(57),
             Size::long_walk("W|R;DEL;R", "ABC, ABD, ABC, many walks", 3_129_910, there_and_back).took(83),
@@ -87,8 +94,9 @@ pub(super) fn claim() -> Claim {
     }
 }
 
-/// The write was served and not heard; what it wrote was read, deleted and forgotten.
-const FORGOTTEN: [Action; 5] = [
+/// The replica has applied the write, but its reply was lost. The value was then read and deleted, and the tombstone
+/// purged.
+const PURGED: [Action; 5] = [
     Action::Serve { op: 0, column: 0 },
     Action::Deliver { op: 1, column: 0 },
     Action::Deliver { op: 2, column: 0 },
@@ -96,7 +104,8 @@ const FORGOTTEN: [Action; 5] = [
     Action::Forget { column: 0, row: 0 },
 ];
 
-/// The write is not over; what it wrote was read and deleted, and both reported. Then B left, and is back without rows.
+/// The write is still in flight. Its value was read and deleted, and both replicas reported the tombstone. B then left
+/// the partition and rejoined without rows.
 const REPORTED: [Action; 22] = [
     Action::Deliver { op: 0, column: 1 },
     Action::Learn { column: 0 },
@@ -122,8 +131,8 @@ const REPORTED: [Action; 22] = [
     Action::Deliver { op: 5, column: 0 },
 ];
 
-/// What both held was deleted and forgotten at A, while B was away.
-const AWAY: [Action; 12] = [
+/// A and B held the value. While B was not an owner, A deleted the value and purged the tombstone.
+const PURGED_WITHOUT_B: [Action; 12] = [
     Action::Deliver { op: 0, column: 0 },
     Action::Deliver { op: 0, column: 1 },
     Action::Learn { column: 0 },
@@ -149,78 +158,78 @@ fn mutants() -> Vec<Mutant> {
     vec![
         Mutant::rule(
             Flaw::FloorUnchecked,
-            Size::hunt("W;DEL;R", "strict, clocks in order", ordered),
+            Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
         ),
         Mutant::named(
             "read-ignores-floor",
             "a value that is not on a majority is written back before it is returned, and a purge watermark rejects \
              deleted values",
             Flaw::NoWriteBack,
-            Size::hunt("W;DEL;R", "strict, clocks in order", ordered),
+            Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
         ),
         Mutant::rule(
             Flaw::ForgetsAfterMajority,
-            Size::hunt("W;DEL;R", "strict, clocks in order", ordered),
+            Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
         ),
         Mutant::rule(
             Flaw::NewerTakenForTombstone,
-            Size::hunt("W;DEL;IM|W", "strict, object present", present),
+            Size::breadth_first("W;DEL;IM|W", "strict, object present", present),
         ),
         Mutant::named(
             "read-restores-deleted",
             "a tombstone is not purged while a read that settles the row may hold a promise with the deleted value",
             Flaw::NewerTakenForTombstone,
-            Size::hunt("W;DEL;R|W", "available, object present", present_available),
+            Size::breadth_first("W;DEL;R|W", "available, object present", present_available),
         ),
         Mutant::rule(
             Flaw::PromiseForgotten,
-            Size::chase("DEL|INM|W;R", "strict, clocks in order", ordered),
+            Size::deep_walk("DEL|INM|W;R", "strict, clocks in order", ordered),
         ),
         Mutant::rule(
             Flaw::ForgottenTakenForNever,
-            Size::chase("INM|R;DEL;R", "strict, clocks in order", ordered),
+            Size::deep_walk("INM|R;DEL;R", "strict, clocks in order", ordered),
         ),
         Mutant::rule(
             Flaw::BaseIgnoresFloor,
-            Size::chase("INM|R;DEL;INM", "strict, clocks in order", ordered),
+            Size::deep_walk("INM|R;DEL;INM", "strict, clocks in order", ordered),
         ),
         Mutant::rule(
             Flaw::ForgetsWhilePulling,
-            Size::hunt("W;DEL;R", "A, then A again", same),
+            Size::breadth_first("W;DEL;R", "A, then A again", same),
         ),
         Mutant::rule(
             Flaw::ForgetsAskingNewest,
-            Size::chase("W;DEL;R", "ABC, then A", fewer).seeded(2),
+            Size::deep_walk("W;DEL;R", "ABC, then A", fewer).seeded(2),
         ),
         Mutant::rule(
             Flaw::FloorNotSynced,
-            Size::chase("W|R;DEL;R", "A, then B, once forgotten", repeating),
+            Size::deep_walk("W|R;DEL;R", "A, then B, once forgotten", repeating),
         ),
         Mutant::rule(
             Flaw::ServesBeforeFloor,
-            Size::chase("W|R;DEL;R", "A, then B, once forgotten", repeating),
+            Size::deep_walk("W|R;DEL;R", "A, then B, once forgotten", repeating),
         ),
         Mutant::named(
             "floor-is-a-report",
             "a replica reports the rows that it holds, not a purge watermark that other rows raised",
             Flaw::FloorTakenForReport,
-            Size::chase("W;DEL;R", "AB, then ABC, other rows too", crowded).seeded(94),
+            Size::deep_walk("W;DEL;R", "AB, then ABC, other rows too", other_rows_purged).seeded(94),
         ),
         Mutant::rule(
             Flaw::ReportsKeptAcrossViews,
-            Size::chase("W|R;DEL;R", "AB, A, AB, once reported", reported),
+            Size::deep_walk("W|R;DEL;R", "AB, A, AB, once reported", reported),
         ),
-        Mutant::around(
+        Mutant::configured(
             "enters-with-rows",
             "a node that enters a partition again starts without rows",
-            Size::chase("W;DEL;R", "AB, A, AB, once forgotten, rows are kept", keeps_rows),
+            Size::deep_walk("W;DEL;R", "AB, A, AB, once forgotten, rows are kept", keeps_rows),
         ),
     ]
 }
 
 fn available(world: &mut World) {
     world.collection = Collection::On;
-    world.claims = vec![Property::sometimes("a tombstone was purged", forgot)];
+    world.claims = vec![Property::sometimes("a tombstone was purged", has_purged)];
 }
 
 fn strict(world: &mut World) {
@@ -243,14 +252,16 @@ fn present_available(world: &mut World) {
     world.mode = WriteMode::Available;
 }
 
-fn forgot(_: &World, state: &State) -> bool {
+fn has_purged(_: &World, state: &State) -> bool {
     state.columns.iter().any(|column| column.floor > Stamp::ZERO)
 }
 
 fn moving(world: &mut World, layouts: &[&[u8]]) {
     transit(world, layouts);
     world.collection = Collection::On;
-    world.claims.push(Property::sometimes("a tombstone was purged", forgot));
+    world
+        .claims
+        .push(Property::sometimes("a tombstone was purged", has_purged));
 }
 
 /// A new layout with the same replica, which syncs from itself.
@@ -266,7 +277,7 @@ fn repeating(world: &mut World) {
     one(world);
     world.resend = Resend::Allowed;
     world.claims.clear();
-    world.prelude = &FORGOTTEN;
+    world.prelude = &PURGED;
 }
 
 fn fewer(world: &mut World) {
@@ -277,25 +288,25 @@ fn two(world: &mut World) {
     moving(world, &[&[0, 1], &[1, 2]]);
 }
 
-fn back(world: &mut World) {
+fn rejoining(world: &mut World) {
     moving(world, &[&[0, 1], &[0], &[0, 1]]);
 }
 
 fn reported(world: &mut World) {
-    back(world);
+    rejoining(world);
     world.claims.clear();
     world.prelude = &REPORTED;
 }
 
 fn keeps_rows(world: &mut World) {
-    back(world);
+    rejoining(world);
     world.claims.clear();
     world.entrance = Entrance::KeepsRows;
-    world.prelude = &AWAY;
+    world.prelude = &PURGED_WITHOUT_B;
 }
 
-/// A third replica; other rows of the partition are forgotten as well.
-fn crowded(world: &mut World) {
+/// A third replica joins, and other rows of the partition are purged as well.
+fn other_rows_purged(world: &mut World) {
     moving(world, &[&[0, 1], &[0, 1, 2]]);
     world.collection = Collection::OthersToo;
 }

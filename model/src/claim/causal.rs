@@ -7,7 +7,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Particulars, Size};
+use super::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::causal::{Guarantee, Setup};
 use crate::worlds::exception::Exception;
@@ -273,7 +273,7 @@ pub(super) fn k6() -> Claim {
 
 fn index(script: &'static str, states: usize) -> Size {
     Size {
-        particulars: Particulars::ItemIndex,
+        particulars: WorldConfig::ItemIndex,
         ..Size::events(script, "K2V, ABC, 3 rounds", states)
     }
 }
@@ -304,7 +304,7 @@ fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize
         script,
         about: "K2V",
         replicas: setup.layouts[0].len() as u8,
-        particulars: Particulars::Causal(setup),
+        particulars: WorldConfig::Causal(setup),
         search,
         unique,
         took_s: None,

@@ -2,7 +2,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Particulars, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 const SINGLE: &str = "a single node";
 const THREE: &str = "one wrong clock of three";
@@ -36,7 +36,7 @@ pub(super) fn claim() -> Claim {
 fn size(script: &'static str, about: &'static str, unique: Option<usize>) -> Size {
     Size {
         replicas: script.len() as _,
-        particulars: Particulars::Date,
+        particulars: WorldConfig::Date,
         ..Size::events(script, about, unique)
     }
 }

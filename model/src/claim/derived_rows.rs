@@ -2,11 +2,11 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Particulars, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 fn size(script: &'static str, unique: impl Into<Option<usize>>) -> Size {
     Size {
-        particulars: Particulars::DerivedRow,
+        particulars: WorldConfig::DerivedRow,
         ..Size::events(script, "lost on one replica", unique)
     }
 }

@@ -1,4 +1,4 @@
-//! No dirty answers: group commit and crashes.
+//! `durable`: with group commit and crashes, no reply exposes unflushed state.
 
 use stateright::Property;
 use trellis_spec::register::WriteMode;
@@ -16,12 +16,12 @@ pub(super) fn claim() -> Claim {
             Size::small("W|RR", "strict, one crash", 4_012, grouped).took(0),
             Size::small("INM|R", "one crash", 2_324, grouped).took(0),
             Size::large("W|W|R", "strict, one crash", 2_487_702, grouped),
-            Size::near("W|INM|R", "strict, one crash, clocks in order", grouped_ordered),
+            Size::long_breadth_first("W|INM|R", "strict, one crash, clocks in order", grouped_ordered),
         ],
-        mutants: vec![Mutant::around(
+        mutants: vec![Mutant::configured(
             "dirty-read",
             "the reply to a read waits until the state that it reports has been flushed",
-            Size::hunt("W|RR", "strict, one crash", dirty),
+            Size::breadth_first("W|RR", "strict, one crash", dirty),
         )],
     }
 }

@@ -2,7 +2,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Particulars, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 pub(super) fn claim() -> Claim {
     let mutant = |flaw| Mutant::rule(flaw, size(None));
@@ -20,7 +20,7 @@ pub(super) fn claim() -> Claim {
 
 fn size(states: Option<usize>) -> Size {
     Size {
-        particulars: Particulars::Lifecycle,
+        particulars: WorldConfig::Lifecycle,
         ..Size::events("WWRRCSFF", "six requests and two forces in any order", states)
     }
 }

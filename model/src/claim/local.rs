@@ -16,7 +16,7 @@ use crate::worlds::shards::{Guarantee, LocalReads};
 
 /// X0 misses an acknowledged PUT.
 const MISSED_PUT: &str = "0>X1 0>X2";
-/// X2 misses one.
+/// X2 misses an acknowledged PUT.
 const MISSED_PUT_AT_X2: &str = "0>X0 0>X1";
 /// X1 misses an acknowledged PUT, and a DELETE reaches only X0.
 const FAILED_DELETE: &str = "0>X0 0>X2 1>X0 1!";

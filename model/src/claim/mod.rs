@@ -1,7 +1,8 @@
-//! Claims: sentences about the protocols, the sizes at which each is checked, and the flaws that each notices.
+//! The claims: properties of the protocols, each with the sizes at which it is checked and the mutants that it must
+//! detect.
 //!
-//! One file each. A claim that notices no flaw counts as failing, and so does a size whose number of states is not the
-//! recorded one: then the model is not the one that was argued about.
+//! Each claim or family of claims has a file. A claim without a mutant fails its test. A size fails if its number of
+//! states differs from the recorded one, because the model has then changed since it was reviewed.
 
 mod annotations;
 mod c10_blocks;
@@ -30,7 +31,9 @@ mod usage;
 mod versions;
 mod whole;
 
-pub use crate::parts::{Claim, Effort, Mutant, Particulars, Report, Size, Subject, Way};
+pub use crate::parts::{Claim, Counterexample, Effort, Mutant, Report, Size, Subject, WorldConfig};
+#[doc(hidden)]
+pub use crate::parts::{Particulars, Way};
 use crate::protocols;
 use crate::worlds::rows::State;
 
@@ -41,10 +44,10 @@ pub fn all() -> Vec<Claim> {
         register::c2_read_after_read::claim(),
         register::c3_unconditional::claim(),
         register::c4_conditional::claim(),
-        register::c5_told_right::claim(),
+        register::c5_conditional_results::claim(),
         layout::c6_transition::claim(),
-        layout::c7_copies::claim(),
-        layout::c8_moves_on::claim(),
+        layout::c7_replicas::claim(),
+        layout::c8_liveness::claim(),
         c9_tombstones::claim(),
         c10_blocks::claim(),
         c11_listing::claim(),
@@ -93,12 +96,12 @@ pub fn all() -> Vec<Claim> {
     claims
 }
 
-/// The claim of this name.
+/// Returns the claim with this name, ignoring case.
 pub fn find(name: &str) -> Option<Claim> {
     all().into_iter().find(|claim| claim.name.eq_ignore_ascii_case(name))
 }
 
-/// Did a client learn such an outcome?
-pub(crate) fn told(state: &State, outcome: impl Fn(&crate::operations::coordinator::Outcome) -> bool) -> bool {
+/// Returns whether any client has received an outcome that matches the predicate.
+pub(crate) fn any_outcome(state: &State, outcome: impl Fn(&crate::operations::coordinator::Outcome) -> bool) -> bool {
     state.outcomes().any(outcome)
 }

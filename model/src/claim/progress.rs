@@ -1,10 +1,10 @@
-//! Operations finish.
+//! `progress`: operations terminate.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 
 use super::{Claim, Mutant, Size};
-use crate::worlds::rows::search::drain::{it_drains, nothing_is_stuck};
+use crate::worlds::rows::search::drain::{nothing_is_stuck, operations_finish};
 use crate::worlds::rows::{Clocks, Resend, World};
 
 pub(super) fn claim() -> Claim {
@@ -18,23 +18,23 @@ pub(super) fn claim() -> Claim {
             Size::small("W|INM", "available", 27_657, live).took(1),
             Size::small("INM|INM", "one dead replica, clocks in order", 13_826, dead).took(0),
             Size::small("W|RR", "one dead replica", 256, dead).took(0),
-            Size::near("INM|INM|INM", "one dead replica, clocks in order", dead),
-            Size::near("W|INM|R", "one dead replica, clocks in order", dead),
+            Size::long_breadth_first("INM|INM|INM", "one dead replica, clocks in order", dead),
+            Size::long_breadth_first("W|INM|R", "one dead replica, clocks in order", dead),
         ],
         mutants: vec![
-            Mutant::around(
+            Mutant::configured(
                 "two-dead",
                 "a majority responds",
-                Size::hunt("W|R", "two dead replicas", two_dead),
+                Size::breadth_first("W|R", "two dead replicas", two_dead),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "lost-for-good",
                 "a request whose reply was lost is resent",
-                Size::hunt("W|RR", "one dead replica, nothing sent again", lossy),
+                Size::breadth_first("W|RR", "one dead replica, nothing sent again", lossy),
             ),
             Mutant::rule(
                 Flaw::GatewaysElect,
-                Size::hunt(
+                Size::breadth_first(
                     "ELECT|ELECT",
                     "one dead replica, one dead gateway, clocks in order",
                     gateway,
@@ -48,7 +48,7 @@ fn live(world: &mut World) {
     world.resend = Resend::Allowed;
     world.claims = vec![
         Property::always("nothing is stuck", nothing_is_stuck),
-        Property::always("it drains", it_drains),
+        Property::always("it drains", operations_finish),
     ];
 }
 

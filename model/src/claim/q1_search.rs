@@ -5,7 +5,7 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use super::layout::c6_transition::OVERLAP;
-use super::{Claim, Mutant, Size, told};
+use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::worlds::rows::{Clocks, World};
@@ -34,18 +34,30 @@ pub(super) fn claim() -> Claim {
             Size::large("W;DEL|LIST;LIST", "search", None, search),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::SearchBelowQuorum, Size::hunt("W;W;LIST", "search", search)),
+            Mutant::rule(
+                Flaw::SearchBelowQuorum,
+                Size::breadth_first("W;W;LIST", "search", search),
+            ),
             Mutant::rule(
                 Flaw::ChunkOmitsMismatches,
-                Size::hunt("W;W|LIST;LIST", "search", search),
+                Size::breadth_first("W;W|LIST;LIST", "search", search),
             ),
             Mutant::rule(
                 Flaw::ChunkOmitsTombstones,
-                Size::hunt("W;DEL|LIST;LIST", "search", search),
+                Size::breadth_first("W;DEL|LIST;LIST", "search", search),
             ),
-            Mutant::rule(Flaw::ChunkOmitsBallots, Size::hunt("W;W;LIST", "search", search)),
-            Mutant::rule(Flaw::ChunkEndUnchecked, Size::hunt("W@1;LIST", "search", search)),
-            Mutant::rule(Flaw::DisputedChunkSkipped, Size::hunt("W;LIST", "search", search)),
+            Mutant::rule(
+                Flaw::ChunkOmitsBallots,
+                Size::breadth_first("W;W;LIST", "search", search),
+            ),
+            Mutant::rule(
+                Flaw::ChunkEndUnchecked,
+                Size::breadth_first("W@1;LIST", "search", search),
+            ),
+            Mutant::rule(
+                Flaw::DisputedChunkSkipped,
+                Size::breadth_first("W;LIST", "search", search),
+            ),
         ],
     }
 }
@@ -54,7 +66,7 @@ fn search(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.matching = Some(OpIndex(0));
     world.claims = vec![Property::sometimes("a search found an object", |_, state| {
-        told(
+        any_outcome(
             state,
             |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()),
         )

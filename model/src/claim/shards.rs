@@ -10,20 +10,20 @@ use self::With::{
     Crashes, Delays, DestinationLayout, Everything, Faults, Legacy, Opening, Purges, Repairs, Skew, SourceLayout,
     TwoMovers, Versioned,
 };
-use super::{Claim, Effort, Mutant, Particulars, Size};
+use super::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::shards::Moves::{self, *};
 use crate::worlds::shards::{Bucket, Setup};
 
 /// The first mover is about to send a copy, and the second completes the move.
 const STALLED_MOVER: &str = "move 2 2 2 3* 3* 3*";
-/// The same, after which the key is deleted, and a repair of Y2 copies the tombstone but not the fence.
+/// Like [`STALLED_MOVER`]. The key is then deleted, and a repair of Y2 copies the tombstone but not the fence.
 const UNFENCED_REPLICA: &str = "move 2 2 2 2 3* 3* 3* 1* 4@Y2 4 4 4 4!";
 /// A conditional write has promises from X1 and X2, and only X2 has accepted it. The move then enters the joint stage.
 const MINORITY_PROPOSAL: &str = "3>X1 3>X2 3>X2 move 4*";
 /// An unversioned PUT reaches only X2, and a read is about to write it back.
 const STALLED_READER: &str = "3>X2 2>X2 2>X1";
-/// The same on X0, which the second layout replaces.
+/// Like [`STALLED_READER`], but the PUT reaches X0, which the second layout replaces.
 const STALLED_READER_OF_X0: &str = "3>X0 2>X0 2>X1";
 
 /// An option of a [`Setup`].
@@ -324,7 +324,7 @@ pub(super) fn size((script, setup): World, search: Search, unique: Option<usize>
             "exhaustive"
         },
         replicas: setup.replicas.into_iter().sum::<usize>() as u8,
-        particulars: Particulars::Shards(setup),
+        particulars: WorldConfig::Shards(setup),
         search,
         unique,
         took_s: None,

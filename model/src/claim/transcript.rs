@@ -1,4 +1,4 @@
-//! Saved ways through the worlds of claims.
+//! Saved scenarios, and how they are matched to the worlds of claims.
 
 use std::io;
 
@@ -7,17 +7,17 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use super::Subject;
 pub use crate::story::svg::picture;
 use crate::story::walk;
-pub use crate::story::walk::{ReplayError, Told, walk};
+pub use crate::story::walk::{ReplayError, Replayable, walk};
 use crate::sweep;
-use crate::worlds::rows::{Action, Plot, PlotError, Verdict, World};
+use crate::worlds::rows::{Action, ReplayPlan, ReplayPlanError, Verdict, World};
 
-/// A way through a world that can be walked again; of rows, where nothing else is said.
+/// A replayable sequence of steps, by default in the world of rows.
 pub type Scenario<A = Action> = walk::Scenario<A>;
-/// The result of a walk.
+/// The result of replaying a scenario.
 pub type Walk<V = Verdict> = walk::Walk<V>;
 
 impl<A> Scenario<A> {
-    /// What it is about.
+    /// Returns the world that the scenario names.
     pub fn subject(&self) -> Result<Subject, ReplayError> {
         if self.claim == sweep::NAME {
             let world = sweep::world_named(&self.world).ok_or_else(|| ReplayError::NoWorld(self.world.clone()))?;
@@ -30,13 +30,13 @@ impl<A> Scenario<A> {
     }
 }
 
-/// What a saved scenario is for a test that follows it with whole nodes, and what it is called.
-pub fn for_nodes(saved: &[u8]) -> io::Result<(String, Plot)> {
+/// Converts a saved scenario into a title and a plan that a test can follow on real or simulated nodes.
+pub fn for_nodes(saved: &[u8]) -> io::Result<(String, ReplayPlan)> {
     let named: Scenario<IgnoredAny> = serde_json::from_slice(saved)?;
     let (start, title) = (named.start, format!("{} {}", named.claim, named.world));
     let plot = match named.subject().map_err(io::Error::other)? {
-        Subject::Rows(world) => world.plot(start, &steps(saved)?),
-        Subject::Blocks(world) => world.plot(start, &steps(saved)?),
+        Subject::Rows(world) => world.replay_plan(start, &steps(saved)?),
+        Subject::Blocks(world) => world.replay_plan(start, &steps(saved)?),
         Subject::Events(_)
         | Subject::Usage(_)
         | Subject::Date(_)
@@ -62,8 +62,8 @@ pub fn for_nodes(saved: &[u8]) -> io::Result<(String, Plot)> {
         }
     };
     let error = |error| match error {
-        PlotError::NoStart => ReplayError::NoStart(start),
-        PlotError::Impossible(step) => ReplayError::Impossible(step),
+        ReplayPlanError::NoStart => ReplayError::NoStart(start),
+        ReplayPlanError::Impossible(step) => ReplayError::Impossible(step),
     };
     Ok((title, plot.map_err(error).map_err(io::Error::other)?))
 }
@@ -73,14 +73,18 @@ fn steps<A: DeserializeOwned>(saved: &[u8]) -> io::Result<Vec<A>> {
 }
 
 impl Scenario {
-    /// The world of rows it is about.
+    /// Returns the world of rows that the scenario names.
     pub fn world(&self) -> Result<World, ReplayError> {
         let world = self.subject()?.rows();
         world.ok_or_else(|| ReplayError::NoWorld(self.world.clone()))
     }
 
-    /// Walks it again, with the rules as they are now.
+    /// Replays the scenario with the current rules.
     pub fn replay(&self) -> Result<Walk, ReplayError> {
         self.replay_in(&self.world()?)
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use crate::story::walk::Replayable as Told;

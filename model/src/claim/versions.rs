@@ -7,7 +7,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Particulars, Size};
+use super::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::exception::Exception;
 use crate::worlds::versions::{Guarantee, Setup};
@@ -325,7 +325,7 @@ pub(super) fn v7() -> Claim {
 
 fn attempts(script: &'static str, states: usize) -> Size {
     Size {
-        particulars: Particulars::Attempts,
+        particulars: WorldConfig::Attempts,
         ..Size::events(script, "attempt log", states)
     }
 }
@@ -346,7 +346,7 @@ fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize
         script,
         about: "versioned",
         replicas: 3,
-        particulars: Particulars::Versions(setup),
+        particulars: WorldConfig::Versions(setup),
         search,
         unique,
         took_s: None,

@@ -1,10 +1,10 @@
-//! Heads and bodies.
+//! `whole`: reads that fetch the body from only one replica never store or return a value without its body.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::{Claim, Mutant, Size, told};
+use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::Body;
 use crate::worlds::rows::{Clocks, World};
@@ -20,11 +20,11 @@ pub(super) fn claim() -> Claim {
             Size::small("W|H;R", "at most five rounds", 4_485, strict).took(0),
             Size::small("INM|R", "at most five rounds", 1_226, strict).took(0),
             Size::large("W|W|R", "clocks in order, at most five rounds", 406_594, ordered).took(6),
-            Size::near("W|INM|R", "clocks in order, at most five rounds", ordered),
+            Size::long_breadth_first("W|INM|R", "clocks in order, at most five rounds", ordered),
         ],
         mutants: vec![Mutant::rule(
             Flaw::HeadTakenForWhole,
-            Size::hunt("W|R", "at most five rounds", strict),
+            Size::breadth_first("W|R", "at most five rounds", strict),
         )],
     }
 }
@@ -35,7 +35,7 @@ fn strict(world: &mut World) {
     world.sorted = false;
     world.rounds = 5;
     world.claims = vec![Property::sometimes("a read found a write", |_, state| {
-        told(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
     })];
 }
 

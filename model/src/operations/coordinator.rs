@@ -1,7 +1,7 @@
-//! Coordinators: the attempts of the specification behind one face, so that a world can hold any of them.
+//! A common interface to the attempts of `trellis-spec`, so that a world can hold any operation in flight.
 //!
-//! An operation on one row is one attempt. A listing and the deletion of a bucket are sequences of them; what the node's
-//! driver does between two attempts is done here in the same order.
+//! An operation on one row is one attempt. A listing and a bucket deletion are sequences of attempts. Between two
+//! attempts, they take the same steps in the same order as the node's driver.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -15,106 +15,106 @@ use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{GatedRow, Pulled, Refusal, Sources};
 use trellis_spec::listing::Scanned;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{Accepted, Ask, Attempt, Audience, Reply, Request, Step};
+use trellis_spec::register::{Accepted, Attempt, Audience, Reply, Request, RoundRequest, Step};
 use trellis_spec::stamp::Stamp;
 
-use super::value::{Cargo, Key, OpIndex};
+use super::value::{Key, OpIndex, RowValue};
 
-/// What a coordinator asks a replica.
+/// A request from a coordinator to a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Call {
-    /// About one row.
-    Row(Key, Request<Cargo>),
-    /// For the objects from a key on.
+    /// A register request for one row.
+    Row(Key, Request<RowValue>),
+    /// Lists the objects, starting at this key.
     Scan(Key),
-    /// To sync.
+    /// A request of a sync.
     Pull(Pull),
 }
 
-/// What a sync asks its sources.
+/// A request from a sync to its sources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pull {
-    /// The digest of their rows.
+    /// Requests the digest of the source's rows.
     Summary,
-    /// For all rows from a key on, promises included.
+    /// Requests all rows, including their promises, starting at this key.
     Rows(Key),
 }
 
-/// What a source answers.
+/// A source's reply to a [`Pull`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Given {
-    /// To `Summary`.
+pub enum PullReply {
+    /// The reply to [`Pull::Summary`].
     Summary(Summary),
-    /// To `Rows`.
-    Rows(Pulled<Key, Cargo>),
+    /// The reply to [`Pull::Rows`].
+    Rows(Pulled<Key, RowValue>),
 }
 
-/// What a replica answers.
+/// A replica's reply to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Answer {
-    /// To `Row`.
-    Row(Reply<Cargo>),
-    /// To `Scan`.
-    Scanned(Scanned<Key, Cargo>),
-    /// To `Pull`.
-    Pulled(Given),
-    /// To anything: the request was not looked at.
+pub enum CallReply {
+    /// The reply to [`Call::Row`].
+    Row(Reply<RowValue>),
+    /// The reply to [`Call::Scan`].
+    Scanned(Scanned<Key, RowValue>),
+    /// The reply to [`Call::Pull`].
+    Pulled(PullReply),
+    /// Epoch fencing rejected the request without executing it.
     Refused(Refusal),
 }
 
-/// What a coordinator's view rose to.
+/// The consequences of a newer view for a coordinator.
 #[derive(Clone, Debug)]
-pub struct Raised {
-    /// The replicas that a phase needs majorities of.
+pub struct ViewChange {
+    /// The replica sets. Each phase needs a majority of every set.
     pub sets: ReplicaSets,
-    /// Where a new owner pulls from.
+    /// The nodes from which a new owner pulls.
     pub sources: Sources,
     /// The digest of a new owner's rows, if it compares them before it pulls.
     pub own: Option<Tree>,
 }
 
-/// Why a coordinator wants a fresh stamp.
+/// The reason why a coordinator requests a fresh stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
-    /// It met something newer. Worlds bound how often.
+pub enum StampReason {
+    /// It met a newer stamp. Worlds limit the number of these retries.
     Competing,
-    /// The next attempt of an operation that has several.
+    /// It starts the next attempt of an operation that consists of several, or restarts in a new view.
     NextAttempt,
 }
 
-/// What a coordinator does next.
+/// The next action of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Move {
-    /// Waits for more answers.
+    /// Wait for more replies.
     Wait,
-    /// Asks.
+    /// Send a request.
     Ask {
-        /// The round that answers belong to.
+        /// The round to which the replies belong.
         round: u32,
-        /// Whom.
+        /// The recipients.
         audience: Audience,
-        /// What.
+        /// The request.
         call: Call,
     },
-    /// Wants a fresh stamp above this one.
+    /// Obtain a fresh stamp, then call [`Coordinator::stamped`].
     Stamp {
-        /// The newest stamp seen.
+        /// The newest stamp seen, which the fresh stamp must exceed.
         above: Stamp,
-        /// What for.
-        why: Why,
+        /// Why the stamp is needed.
+        why: StampReason,
     },
-    /// Wants the floor raised where it runs, then `on_raised`.
+    /// Raise the local purge watermark to this stamp, then call [`Coordinator::on_raised`].
     Raise(Stamp),
-    /// Wants these rows copied where it runs, then `on_copied`.
-    Copy(Vec<(Key, Accepted<Cargo>)>),
-    /// Wants to know what became of the bucket of this row, by `on_gated`.
+    /// Store these rows locally, then call [`Coordinator::on_copied`].
+    Copy(Vec<(Key, Accepted<RowValue>)>),
+    /// Find out whether the bucket of this row still exists, then call [`Coordinator::on_gated`].
     Gated(Key),
-    /// Is done.
+    /// The operation has finished.
     Done(Outcome),
 }
 
 impl Move {
-    /// The round, whom and what it asks, if it does.
+    /// Returns the round, the recipients and the request, if the action is to send one.
     pub fn into_question(self) -> Option<(u32, Audience, Call)> {
         match self {
             Move::Ask { round, audience, call } => Some((round, audience, call)),
@@ -124,86 +124,87 @@ impl Move {
     }
 }
 
-/// What the client is told.
+/// The result that a client receives.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Outcome {
     /// The write took effect.
     Wrote,
-    /// The condition failed on this.
+    /// The condition failed on the value that this operation wrote, or on a missing object.
     Refused(Option<OpIndex>),
-    /// The row holds this.
+    /// The read found the value that this operation wrote, or no object.
     Found(Option<OpIndex>),
-    /// The objects, by key.
+    /// The listed objects, in key order.
     Listed(Vec<(Key, OpIndex)>),
-    /// The bucket is gone.
+    /// The bucket was deleted.
     Dropped,
-    /// The node holds what was acknowledged under older layouts.
+    /// The node holds every value that was acknowledged under older layouts.
     Synced,
-    /// It may have taken effect, may yet, or never will.
+    /// The operation may have taken effect, may take effect later, or may never do so.
     Unknown,
-    /// There was no effect and there is no result.
+    /// The operation had no effect and has no result.
     Nothing,
 }
 
-/// An outcome together with what the checker wants to know about it.
-pub type Ended = (Outcome, Evidence);
+/// An outcome, with the details that the checker needs to validate it.
+pub type Completion = (Outcome, Evidence);
 
-/// The stamp of the version that an outcome is about, and whether something is wrong with it on the face of it.
+/// Details of an outcome that the checker needs, but that are not part of the client's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Evidence {
-    /// The version's stamp.
+    /// The stamp of the value that the outcome refers to.
     At(Stamp),
-    /// The outcome is about no version of one row.
+    /// The outcome does not refer to a single value.
     None,
-    /// A value without its body was returned to somebody who asked for all of it.
+    /// A full read returned a value without its body, which is always a violation.
     Bodiless,
 }
 
 /// An operation in flight at its coordinator.
-pub trait Coordinator: Plain + Debug + Send + Sync {
-    /// Begins, with a fresh stamp.
+pub trait Coordinator: DynValue + Debug + Send + Sync {
+    /// Starts the operation with a fresh stamp.
     fn start(&mut self, stamp: Stamp) -> Move;
-    /// Goes on after [`Move::Stamp`].
+    /// Continues with the stamp that [`Move::Stamp`] requested.
     fn stamped(&mut self, stamp: Stamp) -> Move;
-    /// An answer to the request of `round`.
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move;
-    /// Goes on without those who did not answer, where that is possible.
+    /// Handles a reply to the request of `round`.
+    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move;
+    /// Handles the straggler timeout: continues without the missing replies, if possible.
     fn on_patience(&mut self) -> Move;
-    /// Its view rose: answers under the older one are void.
-    fn on_view(&mut self, raised: &Raised) -> Move;
-    /// The floor is raised.
+    /// Handles a newer view. Replies from the older view no longer count.
+    fn on_view(&mut self, change: &ViewChange) -> Move;
+    /// Continues after the purge watermark was raised for [`Move::Raise`].
     fn on_raised(&mut self) -> Move {
         Move::Wait
     }
-    /// The rows of [`Move::Copy`] were copied, but for those that a promise above this stamp kept out.
+    /// Continues after [`Move::Copy`]. The argument lists the rows that a promise blocked, each with the stamp to
+    /// exceed.
     fn on_copied(&mut self, _: Vec<(Key, Stamp)>) -> Move {
         Move::Wait
     }
-    /// What became of the bucket of [`Move::Gated`].
+    /// Continues with the state of the bucket that [`Move::Gated`] requested.
     fn on_gated(&mut self, _: GatedRow) -> Move {
         Move::Wait
     }
-    /// Gives up.
-    fn on_deadline(&self) -> Ended;
-    /// The evidence for the outcome that the last move told.
+    /// Returns the outcome if the operation is abandoned now.
+    fn on_deadline(&self) -> Completion;
+    /// Returns the evidence for the outcome in the last [`Move::Done`].
     fn evidence(&self) -> Evidence {
         Evidence::None
     }
 }
 
-/// What a coordinator can do because it is a value like any other.
-pub trait Plain {
-    /// A copy.
+/// Object-safe versions of `Clone`, `PartialEq` and `Hash` for coordinators.
+pub trait DynValue {
+    /// Clones the coordinator.
     fn fork(&self) -> Box<dyn Coordinator>;
-    /// For equality.
+    /// Allows the downcast in [`DynValue::equals`].
     fn as_any(&self) -> &dyn Any;
-    /// Is it the same as `other`?
+    /// Returns whether `other` has the same type and state.
     fn equals(&self, other: &dyn Coordinator) -> bool;
-    /// Adds everything that the future depends on to a hash.
+    /// Hashes all state that can affect future behaviour.
     fn digest(&self, hasher: &mut dyn Hasher);
 }
 
-impl<T: Coordinator + Clone + PartialEq + Hash + 'static> Plain for T {
+impl<T: Coordinator + Clone + PartialEq + Hash + 'static> DynValue for T {
     fn fork(&self) -> Box<dyn Coordinator> {
         Box::new(self.clone())
     }
@@ -221,17 +222,17 @@ impl<T: Coordinator + Clone + PartialEq + Hash + 'static> Plain for T {
     }
 }
 
-/// A coordinator in a state. States share it, for it changes seldom.
+/// A coordinator within a model state. Successive states share it, because most steps do not change it.
 #[derive(Clone, Debug)]
-pub struct Shared(Arc<dyn Coordinator>);
+pub struct SharedCoordinator(Arc<dyn Coordinator>);
 
-impl From<Box<dyn Coordinator>> for Shared {
+impl From<Box<dyn Coordinator>> for SharedCoordinator {
     fn from(coordinator: Box<dyn Coordinator>) -> Self {
-        Shared(Arc::from(coordinator))
+        SharedCoordinator(Arc::from(coordinator))
     }
 }
 
-impl Deref for Shared {
+impl Deref for SharedCoordinator {
     type Target = dyn Coordinator;
 
     fn deref(&self) -> &Self::Target {
@@ -239,24 +240,24 @@ impl Deref for Shared {
     }
 }
 
-impl PartialEq for Shared {
+impl PartialEq for SharedCoordinator {
     fn eq(&self, other: &Self) -> bool {
         self.equals(&**other)
     }
 }
 
-impl Eq for Shared {}
+impl Eq for SharedCoordinator {}
 
-impl Hash for Shared {
+impl Hash for SharedCoordinator {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.digest(hasher);
     }
 }
 
-/// Turns the outcome of an attempt into what the client is told.
-pub trait Tell<O>: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static {
-    /// Says it.
-    fn tell(&self, outcome: O) -> Ended;
+/// Converts the outcome of an attempt into the client's result.
+pub trait OutcomeMapper<O>: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static {
+    /// Returns the client's result for `outcome`.
+    fn tell(&self, outcome: O) -> Completion;
 }
 
 /// One attempt on one row.
@@ -264,34 +265,34 @@ pub trait Tell<O>: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static
 pub struct OnRow<A, T> {
     key: Key,
     attempt: A,
-    teller: T,
+    mapper: T,
     evidence: Evidence,
 }
 
 impl<A, T> OnRow<A, T> {
-    /// The attempt on the row `key`.
-    pub fn new(key: Key, attempt: A, teller: T) -> Self {
+    /// Creates a coordinator that runs `attempt` on the row `key`.
+    pub fn new(key: Key, attempt: A, mapper: T) -> Self {
         OnRow {
             key,
             attempt,
-            teller,
+            mapper,
             evidence: Evidence::None,
         }
     }
 
-    fn moved<O>(&mut self, step: Step<Cargo, O>) -> Move
+    fn to_move<O>(&mut self, step: Step<RowValue, O>) -> Move
     where
-        T: Tell<O>,
+        T: OutcomeMapper<O>,
     {
         match step {
             Step::Wait => Move::Wait,
-            Step::Ask(ask) => asking(self.key, ask),
+            Step::Ask(ask) => row_request(self.key, ask),
             Step::Again { above } => Move::Stamp {
                 above,
-                why: Why::Competing,
+                why: StampReason::Competing,
             },
             Step::Done(outcome) => {
-                let (outcome, evidence) = self.teller.tell(outcome);
+                let (outcome, evidence) = self.mapper.tell(outcome);
                 self.evidence = evidence;
                 Move::Done(outcome)
             }
@@ -299,19 +300,19 @@ impl<A, T> OnRow<A, T> {
     }
 }
 
-/// A stamp that is wanted because the view rose, not because others compete.
+/// Marks a request for a stamp as caused by a view change, so that it does not count as a retry under contention.
 pub fn uncontested(step: Move) -> Move {
     match step {
         Move::Stamp { above, .. } => Move::Stamp {
             above,
-            why: Why::NextAttempt,
+            why: StampReason::NextAttempt,
         },
         Move::Wait | Move::Ask { .. } | Move::Raise(_) | Move::Copy(_) | Move::Gated(_) | Move::Done(_) => step,
     }
 }
 
-/// An attempt's request, as one about the row `key`.
-pub fn asking(key: Key, ask: Ask<Cargo>) -> Move {
+/// Returns the action that sends an attempt's request for the row `key`.
+pub fn row_request(key: Key, ask: RoundRequest<RowValue>) -> Move {
     Move::Ask {
         round: ask.round,
         audience: ask.audience,
@@ -321,44 +322,51 @@ pub fn asking(key: Key, ask: Ask<Cargo>) -> Move {
 
 impl<A, T> Coordinator for OnRow<A, T>
 where
-    A: Attempt<Cargo> + Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static,
-    T: Tell<A::Outcome>,
+    A: Attempt<RowValue> + Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static,
+    T: OutcomeMapper<A::Outcome>,
 {
     fn start(&mut self, stamp: Stamp) -> Move {
         let step = self.attempt.start(stamp);
-        self.moved(step)
+        self.to_move(step)
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
         let step = self.attempt.again(stamp);
-        self.moved(step)
+        self.to_move(step)
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move {
+    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
         match answer {
-            Answer::Row(reply) => {
+            CallReply::Row(reply) => {
                 let step = self.attempt.on_reply(round, from, reply);
-                self.moved(step)
+                self.to_move(step)
             }
-            Answer::Scanned(_) | Answer::Pulled(_) | Answer::Refused(_) => Move::Wait,
+            CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) => Move::Wait,
         }
     }
 
-    fn on_view(&mut self, raised: &Raised) -> Move {
-        let step = self.attempt.on_view(raised.sets.clone());
-        uncontested(self.moved(step))
+    fn on_view(&mut self, change: &ViewChange) -> Move {
+        let step = self.attempt.on_view(change.sets.clone());
+        uncontested(self.to_move(step))
     }
 
     fn on_patience(&mut self) -> Move {
         let step = self.attempt.on_patience();
-        self.moved(step)
+        self.to_move(step)
     }
 
-    fn on_deadline(&self) -> Ended {
-        self.teller.tell(self.attempt.on_deadline())
+    fn on_deadline(&self) -> Completion {
+        self.mapper.tell(self.attempt.on_deadline())
     }
 
     fn evidence(&self) -> Evidence {
         self.evidence
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CallReply as Answer, Completion as Ended, DynValue as Plain, OutcomeMapper as Tell, PullReply as Given,
+    SharedCoordinator as Shared, StampReason as Why, ViewChange as Raised, row_request as asking,
+};

@@ -1,23 +1,27 @@
-//! The deletion of a bucket as its driver runs it: [`Deletion`] says what, the attempts of the register do it.
+//! The driver of a bucket deletion. [`Deletion`] chooses each step, and register attempts execute it.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use trellis_spec::flaw::Rules;
-use trellis_spec::gate::{Deletion, DeletionOutcome, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped};
-use trellis_spec::listing::Counted;
+use trellis_spec::gate::{
+    Deletion, DeletionDecision, DeletionOutcome, DeletionStep, Emptiness, Gate, GateOutcome, GateState, SwapOutcome,
+};
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
     Accepted, Attempt, Conditional, ConditionalOutcome, Content, Step, Write, WriteMode, WriteOutcome,
 };
 use trellis_spec::stamp::Stamp;
 
-use super::coordinator::{Answer, Call, Coordinator, Ended, Evidence, Move, Outcome, Raised, Why, uncontested};
+use super::coordinator::{
+    Call, CallReply, Completion, Coordinator, Evidence, Move, Outcome, StampReason, ViewChange, uncontested,
+};
 use super::listing::{Pages, PagesMove, Suspects};
 use super::operation::{bucket_row, gate_row, op_id};
-use super::value::{BucketChange, Cargo, Key, OpIndex};
+use super::value::{BucketChange, Key, OpIndex, RowValue};
 
-/// Operation ids of a deletion's gate writes; those of its compare-and-swaps are numbered from 1.
+/// The step numbers in the operation IDs of the gate writes. The compare-and-swaps are numbered from 1.
 const GATE_CLOSED: u8 = 100;
 const GATE_OPENED: u8 = 101;
 
@@ -30,7 +34,7 @@ pub struct DropBucket<R> {
     suspects: Suspects,
     deletion: Deletion,
     running: Running<R>,
-    /// Rounds before those of the running attempt.
+    /// The number of rounds before those of the running attempt.
     base: u32,
     round: u32,
     attempts: u8,
@@ -39,13 +43,13 @@ pub struct DropBucket<R> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Running<R> {
     Nothing,
-    Swap(Conditional<Cargo, BucketChange<R>, R>),
-    Gate(Write<Cargo, R>),
+    Swap(Conditional<RowValue, BucketChange<R>, R>),
+    Gate(Write<RowValue, R>),
     Pages(Pages<R>),
 }
 
 impl<R: Rules> DropBucket<R> {
-    /// The operation `me` in a world of so many objects.
+    /// Creates the deletion that operation `me` performs in a world with `keys` objects.
     pub fn new(sets: ReplicaSets, me: OpIndex, keys: u8, suspects: Suspects) -> Self {
         DropBucket {
             sets,
@@ -60,7 +64,7 @@ impl<R: Rules> DropBucket<R> {
         }
     }
 
-    /// Runs what the deletion says. A compare-and-swap needs `stamp`, and asks for one if it has none.
+    /// Starts the next step of the deletion. A compare-and-swap uses `stamp`, or requests a stamp if it is `None`.
     fn advance(&mut self, stamp: Option<Stamp>) -> Move {
         self.base = self.round;
         match self.deletion.step() {
@@ -70,7 +74,7 @@ impl<R: Rules> DropBucket<R> {
             DeletionStep::List(ballot) => {
                 let mut pages = Pages::new(
                     self.sets.clone(),
-                    Counted::GateClosedUnder(ballot),
+                    ReplyFilter::GateClosedUnder(ballot),
                     self.suspects,
                     self.base,
                 );
@@ -83,12 +87,12 @@ impl<R: Rules> DropBucket<R> {
         }
     }
 
-    fn swap(&mut self, fate: Option<Fate>, stamp: Option<Stamp>) -> Move {
+    fn swap(&mut self, fate: Option<DeletionDecision>, stamp: Option<Stamp>) -> Move {
         let Some(stamp) = stamp else {
             self.running = Running::Nothing;
             return Move::Stamp {
                 above: Stamp::ZERO,
-                why: Why::NextAttempt,
+                why: StampReason::NextAttempt,
             };
         };
         self.attempts += 1;
@@ -104,23 +108,23 @@ impl<R: Rules> DropBucket<R> {
     }
 
     fn set_gate(&mut self, gate: GateState) -> Move {
-        // The same write again is the same operation: a deletion whose view rose closes the gate once more.
+        // A repeated gate write keeps its operation ID. After a view change, the deletion closes the gate again.
         let op = match gate.gate {
             Gate::Open | Gate::Enabled | Gate::Suspended => op_id(self.me, GATE_OPENED),
             Gate::Closed | Gate::ClosedVersioned => op_id(self.me, GATE_CLOSED),
         };
-        let content = Content::Value(Cargo::Gate(gate.gate));
+        let content = Content::Value(RowValue::Gate(gate.gate));
         let mut write = Write::new(WriteMode::Strict, self.sets.clone(), op, content, u64::MAX);
         let step = write.start(gate.ballot);
         self.running = Running::Gate(write);
         self.on_gate(step)
     }
 
-    fn on_swap(&mut self, step: Step<Cargo, ConditionalOutcome<Cargo>>) -> Move {
+    fn on_swap(&mut self, step: Step<RowValue, ConditionalOutcome<RowValue>>) -> Move {
         let swapped = match self.on_row(bucket_row(self.keys), step) {
             Ok(step) => return step,
-            Err(ConditionalOutcome::Written(value)) => Swapped::Under(value.ballot),
-            Err(ConditionalOutcome::Refused(_)) => Swapped::Lost,
+            Err(ConditionalOutcome::Written(value)) => SwapOutcome::Under(value.ballot),
+            Err(ConditionalOutcome::Refused(_)) => SwapOutcome::Lost,
             Err(ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::Unreached) => {
                 return Move::Done(Outcome::Unknown);
             }
@@ -129,11 +133,11 @@ impl<R: Rules> DropBucket<R> {
         self.advance(None)
     }
 
-    fn on_gate(&mut self, step: Step<Cargo, WriteOutcome>) -> Move {
+    fn on_gate(&mut self, step: Step<RowValue, WriteOutcome>) -> Move {
         let held = match self.on_row(gate_row(self.keys), step) {
             Ok(step) => return step,
-            Err(WriteOutcome::Written(_)) => Held::Set,
-            Err(WriteOutcome::Gated | WriteOutcome::Unknown) => Held::Newer,
+            Err(WriteOutcome::Written(_)) => GateOutcome::Set,
+            Err(WriteOutcome::Gated | WriteOutcome::Unknown) => GateOutcome::Newer,
         };
         self.deletion = self.deletion.on_gate(held);
         self.advance(None)
@@ -153,8 +157,9 @@ impl<R: Rules> DropBucket<R> {
         self.advance(None)
     }
 
-    /// Every page was judged as it came, unless suspects were read again.
-    fn after_repair(&self, rows: &BTreeMap<Key, Accepted<Cargo>>) -> Emptiness {
+    /// Decides whether the bucket is empty after the last page. With [`Suspects::Count`], each page was already checked
+    /// on arrival.
+    fn after_repair(&self, rows: &BTreeMap<Key, Accepted<RowValue>>) -> Emptiness {
         let live = rows.values().any(|held| held.content.live().is_some());
         match self.suspects {
             Suspects::ReadAgain if live => Emptiness::Live,
@@ -162,8 +167,8 @@ impl<R: Rules> DropBucket<R> {
         }
     }
 
-    /// What an attempt on one row wants, or how it ended.
-    fn on_row<O>(&mut self, key: Key, step: Step<Cargo, O>) -> Result<Move, O> {
+    /// Returns the next action of an attempt on one row, or its outcome as `Err` if it has finished.
+    fn on_row<O>(&mut self, key: Key, step: Step<RowValue, O>) -> Result<Move, O> {
         Ok(match step {
             Step::Wait => Move::Wait,
             Step::Ask(ask) => {
@@ -176,7 +181,7 @@ impl<R: Rules> DropBucket<R> {
             }
             Step::Again { above } => Move::Stamp {
                 above,
-                why: Why::Competing,
+                why: StampReason::Competing,
             },
             Step::Done(outcome) => return Err(outcome),
         })
@@ -206,17 +211,17 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for DropBucket<R> {
         }
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move {
+    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
         match (&mut self.running, answer) {
             (Running::Pages(pages), answer) => {
                 let step = pages.on_answer(round, from, answer);
                 self.on_pages(step)
             }
-            (Running::Swap(swap), Answer::Row(reply)) if round > self.base => {
+            (Running::Swap(swap), CallReply::Row(reply)) if round > self.base => {
                 let step = swap.on_reply(round - self.base, from, reply);
                 self.on_swap(step)
             }
-            (Running::Gate(write), Answer::Row(reply)) if round > self.base => {
+            (Running::Gate(write), CallReply::Row(reply)) if round > self.base => {
                 let step = write.on_reply(round - self.base, from, reply);
                 self.on_gate(step)
             }
@@ -242,26 +247,26 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for DropBucket<R> {
         }
     }
 
-    fn on_view(&mut self, raised: &Raised) -> Move {
-        self.sets = raised.sets.clone();
+    fn on_view(&mut self, change: &ViewChange) -> Move {
+        self.sets = change.sets.clone();
         self.deletion = self.deletion.on_view();
         let step = match &mut self.running {
             Running::Nothing => Move::Wait,
             Running::Swap(swap) => {
-                let step = swap.on_view(raised.sets.clone());
+                let step = swap.on_view(change.sets.clone());
                 self.on_swap(step)
             }
             Running::Gate(write) => {
-                let step = write.on_view(raised.sets.clone());
+                let step = write.on_view(change.sets.clone());
                 self.on_gate(step)
             }
-            // The replicas that come with the view have to close their gates too.
+            // The replicas that are new in this view must close their gates too.
             Running::Pages(_) => self.advance(None),
         };
         uncontested(step)
     }
 
-    fn on_deadline(&self) -> Ended {
+    fn on_deadline(&self) -> Completion {
         (Outcome::Unknown, Evidence::None)
     }
 }

@@ -1,73 +1,77 @@
-//! A listing as its driver runs it: page after page, each repaired row by row.
+//! The driver of a listing. It reads one page at a time, and repairs the rows on which the replicas disagree.
 
 use std::collections::BTreeMap;
 
 use trellis_spec::flaw::Rules;
 use trellis_spec::gate::Emptiness;
-use trellis_spec::listing::{Counted, Deleted, Listing, ListingStep, Page, Scanned, Skip, SkipStep, Tombstones};
+use trellis_spec::listing::{
+    Listing, ListingStep, Page, ReplyFilter, Scanned, Skip, SkipStep, TombstoneRun, Tombstones,
+};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Attempt, Audience, Fetch, Read, ReadOutcome, Step};
 use trellis_spec::stamp::Stamp;
 
-use super::coordinator::{Answer, Call, Coordinator, Ended, Evidence, Move, Outcome, Raised, Why, uncontested};
-use super::value::{Cargo, Key, writer};
+use super::coordinator::{
+    Call, CallReply, Completion, Coordinator, Evidence, Move, Outcome, StampReason, ViewChange, uncontested,
+};
+use super::value::{Key, RowValue, writer};
 
-/// Pages of all objects until the end.
+/// A scan that reads successive pages until the end of its range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Pages<R> {
     sets: ReplicaSets,
-    counted: Counted,
+    counted: ReplyFilter,
     suspects: Suspects,
-    /// Whether it tries to skip tombstones before each page.
+    /// Whether to try to skip tombstones before each page.
     skips: bool,
     from: Key,
-    /// The key at which it stops; `None` at the end of the objects.
+    /// The exclusive end of the range, or `None` to read all objects.
     end: Option<Key>,
     round: u32,
-    found: BTreeMap<Key, Accepted<Cargo>>,
+    found: BTreeMap<Key, Accepted<RowValue>>,
     phase: Phase<R>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase<R> {
-    Scanning(Listing<Key, Cargo, R>),
-    /// The rounds of the read are those after `base`.
+    Scanning(Listing<Key, RowValue, R>),
+    /// Reading a suspect row again. The rounds of the read are numbered after `base`.
     Repairing {
-        page: Page<Key, Cargo>,
+        page: Page<Key, RowValue>,
         suspect: Key,
-        read: Read<Cargo, R>,
+        read: Read<RowValue, R>,
         base: u32,
     },
     Skipping(Skip<Key, R>),
 }
 
-/// What a deletion does with rows that a majority does not report alike.
+/// How a bucket deletion treats *suspects*: rows on which no majority agrees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Suspects {
-    /// It judges what was counted.
+    /// Evaluates the rows as the counted replicas reported them.
     Count,
-    /// It reads them again first, as a client's listing does. Wrong, as was found by checking.
+    /// Reads the suspects again first, as a client's listing does. Model checking showed that this violates C12.
     ReadAgain,
 }
 
-/// What the pages are up to.
+/// The next action or the result of [`Pages`].
 pub enum PagesMove {
-    /// As any coordinator.
+    /// An ordinary coordinator action.
     Move(Move),
-    /// All rows, tombstones included.
-    All(BTreeMap<Key, Accepted<Cargo>>),
-    /// For a deletion: there is an object.
+    /// The scan has finished with these rows, including tombstones.
+    All(BTreeMap<Key, Accepted<RowValue>>),
+    /// The scan of a bucket deletion found an object.
     Live,
-    /// A suspect is live and cannot be repaired, for the gate is closed.
+    /// A suspect is live and cannot be repaired, because the gate is closed.
     Gated,
     /// Another deletion took over.
     Overtaken,
 }
 
 impl<R: Rules> Pages<R> {
-    /// Rounds are numbered from `round` on.
-    pub fn new(sets: ReplicaSets, counted: Counted, suspects: Suspects, round: u32) -> Self {
+    /// Creates a scan of all objects, whose rounds are numbered after `round`.
+    pub fn new(sets: ReplicaSets, counted: ReplyFilter, suspects: Suspects, round: u32) -> Self {
         Pages {
             phase: Phase::Scanning(Listing::new(sets.clone(), counted)),
             sets,
@@ -86,15 +90,15 @@ impl<R: Rules> Pages<R> {
         Pages { from, end, ..self }
     }
 
-    /// Asks for the next page.
+    /// Requests the next page.
     pub fn scan(&mut self) -> PagesMove {
         match self.skips {
             true => self.ask(Phase::Skipping(Skip::new(self.sets.clone()))),
-            false => self.ask_for_rows(),
+            false => self.request_rows(),
         }
     }
 
-    fn ask_for_rows(&mut self) -> PagesMove {
+    fn request_rows(&mut self) -> PagesMove {
         self.ask(Phase::Scanning(Listing::new(self.sets.clone(), self.counted)))
     }
 
@@ -113,46 +117,46 @@ impl<R: Rules> Pages<R> {
         self.round
     }
 
-    /// An answer.
-    pub fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> PagesMove {
-        match (&mut self.phase, answer) {
-            (Phase::Scanning(listing), Answer::Scanned(scanned)) if round == self.round => {
+    /// Handles a replica's reply.
+    pub fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> PagesMove {
+        match (&mut self.phase, reply) {
+            (Phase::Scanning(listing), CallReply::Scanned(scanned)) if round == self.round => {
                 match listing.on_scanned(from, scanned) {
                     ListingStep::Wait => PagesMove::Move(Move::Wait),
                     ListingStep::Overtaken => PagesMove::Overtaken,
                     ListingStep::Done(page) => self.on_page(page),
                 }
             }
-            (Phase::Skipping(skip), Answer::Scanned(scanned)) if round == self.round => {
+            (Phase::Skipping(skip), CallReply::Scanned(scanned)) if round == self.round => {
                 match skip.on((from, deleted(&scanned))) {
                     SkipStep::Wait => PagesMove::Move(Move::Wait),
-                    SkipStep::Differing { .. } => self.ask_for_rows(),
+                    SkipStep::Differing { .. } => self.request_rows(),
                     SkipStep::To(None) => PagesMove::All(self.found.clone()),
                     SkipStep::To(Some(key)) => {
                         self.from = key;
-                        self.ask_for_rows()
+                        self.request_rows()
                     }
                 }
             }
-            (Phase::Repairing { read, base, .. }, Answer::Row(reply)) if round > *base => {
+            (Phase::Repairing { read, base, .. }, CallReply::Row(reply)) if round > *base => {
                 let step = read.on_reply(round - *base, from, reply);
-                self.read_on(step)
+                self.on_read_step(step)
             }
             (Phase::Scanning(_) | Phase::Skipping(_) | Phase::Repairing { .. }, _) => PagesMove::Move(Move::Wait),
         }
     }
 
-    fn on_page(&mut self, page: Page<Key, Cargo>) -> PagesMove {
+    fn on_page(&mut self, page: Page<Key, RowValue>) -> PagesMove {
         match (self.suspects, page.emptiness::<R>()) {
             (Suspects::ReadAgain, _) => self.repair(page),
             (Suspects::Count, Emptiness::Live) => PagesMove::Live,
-            (Suspects::Count, Emptiness::Empty) => self.turn(page),
+            (Suspects::Count, Emptiness::Empty) => self.finish_page(page),
         }
     }
 
-    fn repair(&mut self, page: Page<Key, Cargo>) -> PagesMove {
+    fn repair(&mut self, page: Page<Key, RowValue>) -> PagesMove {
         let Some(suspect) = page.suspects.first().copied() else {
-            return self.turn(page);
+            return self.finish_page(page);
         };
         let mut read = Read::new(self.sets.clone(), Fetch::Full);
         let step = read.start(Stamp::ZERO);
@@ -162,10 +166,10 @@ impl<R: Rules> Pages<R> {
             read,
             base: self.round,
         };
-        self.read_on(step)
+        self.on_read_step(step)
     }
 
-    fn turn(&mut self, page: Page<Key, Cargo>) -> PagesMove {
+    fn finish_page(&mut self, page: Page<Key, RowValue>) -> PagesMove {
         let end = self.end;
         let is_in_range = |key: &Key| end.is_none_or(|end| *key < end);
         self.found
@@ -179,7 +183,7 @@ impl<R: Rules> Pages<R> {
         }
     }
 
-    fn read_on(&mut self, step: Step<Cargo, ReadOutcome<Cargo>>) -> PagesMove {
+    fn on_read_step(&mut self, step: Step<RowValue, ReadOutcome<RowValue>>) -> PagesMove {
         let Phase::Repairing {
             page, suspect, base, ..
         } = &mut self.phase
@@ -198,7 +202,7 @@ impl<R: Rules> Pages<R> {
             }
             Step::Again { above } => PagesMove::Move(Move::Stamp {
                 above,
-                why: Why::Competing,
+                why: StampReason::Competing,
             }),
             Step::Done(ReadOutcome::Found(found)) => {
                 page.repaired(suspect, found);
@@ -210,47 +214,47 @@ impl<R: Rules> Pages<R> {
         }
     }
 
-    /// Goes on with a fresh stamp.
+    /// Continues with a fresh stamp.
     pub fn stamped(&mut self, stamp: Stamp) -> PagesMove {
         match &mut self.phase {
             Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.again(stamp);
-                self.read_on(step)
+                self.on_read_step(step)
             }
         }
     }
 
-    /// The view rose: the page or the read of a suspect again.
+    /// Handles a newer view by restarting the current page or the read of a suspect.
     pub fn on_view(&mut self, sets: ReplicaSets) -> PagesMove {
         self.sets = sets;
         match &mut self.phase {
             Phase::Scanning(_) | Phase::Skipping(_) => self.scan(),
             Phase::Repairing { read, .. } => {
                 let step = read.on_view(self.sets.clone());
-                self.read_on(step)
+                self.on_read_step(step)
             }
         }
     }
 
-    /// Goes on without those who did not answer.
+    /// Handles the straggler timeout: continues without the missing replies.
     pub fn on_patience(&mut self) -> PagesMove {
         match &mut self.phase {
             Phase::Scanning(_) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
                 let step = read.on_patience();
-                self.read_on(step)
+                self.on_read_step(step)
             }
         }
     }
 }
 
-/// What the replica that has this page says to a listing that wants to skip.
-fn deleted(page: &Scanned<Key, Cargo>) -> Deleted<Key> {
+/// Computes the reply to a skip request from the page that the replica holds.
+fn deleted(page: &Scanned<Key, RowValue>) -> TombstoneRun<Key> {
     let (mut tombstones, mut rows) = (Tombstones::default(), page.rows.iter());
     let until = rows.find(|(key, held)| !tombstones.take(&[key.0], held, u64::MAX));
     let until = until.map(|(key, _)| *key).or(page.bound);
-    Deleted { tombstones, until }
+    TombstoneRun { tombstones, until }
 }
 
 /// A client's listing.
@@ -260,10 +264,10 @@ pub struct List<R>(Pages<R>);
 impl<R: Rules> List<R> {
     /// A listing of all objects.
     pub fn new(sets: ReplicaSets) -> Self {
-        List(Pages::new(sets, Counted::All, Suspects::ReadAgain, 0))
+        List(Pages::new(sets, ReplyFilter::All, Suspects::ReadAgain, 0))
     }
 
-    /// The same, which tries to skip tombstones before each page or does not.
+    /// Sets whether the listing tries to skip tombstones before each page.
     pub fn skipping(self, skips: bool) -> Self {
         List(Pages { skips, ..self.0 })
     }
@@ -289,19 +293,19 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for List<R> {
         listed(self.0.stamped(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move {
-        listed(self.0.on_answer(round, from, answer))
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        listed(self.0.on_answer(round, from, reply))
     }
 
     fn on_patience(&mut self) -> Move {
         listed(self.0.on_patience())
     }
 
-    fn on_view(&mut self, raised: &Raised) -> Move {
-        uncontested(listed(self.0.on_view(raised.sets.clone())))
+    fn on_view(&mut self, change: &ViewChange) -> Move {
+        uncontested(listed(self.0.on_view(change.sets.clone())))
     }
 
-    fn on_deadline(&self) -> Ended {
+    fn on_deadline(&self) -> Completion {
         (Outcome::Nothing, Evidence::None)
     }
 }

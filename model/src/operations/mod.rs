@@ -1,5 +1,7 @@
-//! What clients do, and the coordinators that do it for them: what the node's driver does between two steps of a state
-//! machine, written for worlds.
+//! Client operations, and the coordinators that execute them in a world.
+//!
+//! The protocol decisions come from the state machines of `trellis-spec`. This module models only the node's drivers,
+//! which act between two steps of a state machine, and must keep the order of their actions.
 
 pub mod coordinator;
 pub mod deletion;

@@ -1,35 +1,35 @@
-//! The operations of a script as coordinators over the attempts of the specification.
+//! Builds the coordinator for each operation of a script from the attempts of `trellis-spec`.
 
 use trellis_spec::flaw::Rules;
-use trellis_spec::layout::{Election, Nominate};
+use trellis_spec::layout::{Election, Nomination};
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
     Accepted, Conditional, ConditionalOutcome, Content, Fetch, OpId, Read, ReadOutcome, Write, WriteMode, WriteOutcome,
 };
 
-use super::coordinator::{Coordinator, Ended, Evidence, OnRow, Outcome, Tell};
+use super::coordinator::{Completion, Coordinator, Evidence, OnRow, Outcome, OutcomeMapper};
 use super::deletion::DropBucket;
 use super::listing::{List, Suspects};
 use super::script::Kind;
 use super::search::Find;
-use super::value::{Body, Cargo, Condition, Guarded, Key, OpIndex, writer};
+use super::value::{Body, Condition, ConditionalChange, Key, OpIndex, RowValue, writer};
 
-/// What an operation is about.
+/// The parameters of an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Order {
-    /// What it does.
+pub struct OperationSpec {
+    /// The kind of operation.
     pub kind: Kind,
-    /// On which object.
+    /// The key of the object.
     pub key: Key,
-    /// The operation whose value and id it carries.
+    /// The operation whose value and ID it uses. This is another operation only for a client's retry.
     pub author: OpIndex,
     /// The body of the objects it writes.
     pub body: Body,
-    /// What unconditional writes do when they meet something newer.
+    /// How an unconditional write reacts to a newer stamp.
     pub mode: WriteMode,
-    /// How many objects there are: the gate and the bucket are the rows behind them.
+    /// The number of objects. The rows of the gate and the bucket follow theirs.
     pub keys: u8,
-    /// What a deletion does with suspects.
+    /// How a bucket deletion treats rows on which no majority agrees.
     pub suspects: Suspects,
     /// Whether listings try to skip tombstones before each page.
     pub skips: bool,
@@ -37,7 +37,7 @@ pub struct Order {
     pub matching: Option<OpIndex>,
 }
 
-/// The id of the attempt number `step` of an operation.
+/// Returns the ID of attempt number `step` of an operation.
 pub fn op_id(op: OpIndex, step: u8) -> OpId {
     let mut id = [0; 16];
     id[0] = op.0 + 1;
@@ -45,59 +45,59 @@ pub fn op_id(op: OpIndex, step: u8) -> OpId {
     OpId(id)
 }
 
-/// The row of the gate behind so many objects.
+/// Returns the key of the gate's row in a world with `keys` objects.
 pub fn gate_row(keys: u8) -> Key {
     Key(keys)
 }
 
-/// The row of the bucket behind so many objects.
+/// Returns the key of the bucket's row in a world with `keys` objects.
 pub fn bucket_row(keys: u8) -> Key {
     Key(keys + 1)
 }
 
-/// The operation, not yet started.
-pub fn coordinator<R: Rules + Send + Sync + 'static>(order: &Order, sets: ReplicaSets) -> Box<dyn Coordinator> {
-    let op = op_id(order.author, 0);
-    let value = || Cargo::Object(order.author, order.body);
+/// Creates the coordinator of an operation, without starting it.
+pub fn coordinator<R: Rules + Send + Sync + 'static>(spec: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator> {
+    let op = op_id(spec.author, 0);
+    let value = || RowValue::Object(spec.author, spec.body);
     let object = || Content::Value(value());
     let write = |content| {
-        let attempt: Write<Cargo, R> = Write::new(order.mode, sets.clone(), op, content, u64::MAX);
-        Box::new(OnRow::new(order.key, attempt, Teller)) as Box<dyn Coordinator>
+        let attempt: Write<RowValue, R> = Write::new(spec.mode, sets.clone(), op, content, u64::MAX);
+        Box::new(OnRow::new(spec.key, attempt, WriteMapper)) as Box<dyn Coordinator>
     };
     let put = |condition: Condition, content| {
-        let change = Guarded { condition, content };
-        let attempt: Conditional<Cargo, _, R> = Conditional::new(sets.clone(), op, change, u64::MAX);
-        Box::new(OnRow::new(order.key, attempt, Teller)) as Box<dyn Coordinator>
+        let change = ConditionalChange { condition, content };
+        let attempt: Conditional<RowValue, _, R> = Conditional::new(sets.clone(), op, change, u64::MAX);
+        Box::new(OnRow::new(spec.key, attempt, WriteMapper)) as Box<dyn Coordinator>
     };
     let read = |fetch| {
-        let attempt: Read<Cargo, R> = Read::new(sets.clone(), fetch);
-        Box::new(OnRow::new(order.key, attempt, ReadTeller(fetch == Fetch::Full))) as Box<dyn Coordinator>
+        let attempt: Read<RowValue, R> = Read::new(sets.clone(), fetch);
+        Box::new(OnRow::new(spec.key, attempt, ReadMapper(fetch == Fetch::Full))) as Box<dyn Coordinator>
     };
-    match order.kind {
+    match spec.kind {
         Kind::Write => write(object()),
         Kind::Delete => write(Content::Tombstone),
         Kind::Put(condition) => put(condition, object()),
         Kind::Remove(condition) => put(condition, Content::Tombstone),
         Kind::Read | Kind::Again(_) => read(Fetch::Full),
         Kind::Head => read(Fetch::Head),
-        Kind::List => match order.matching {
+        Kind::List => match spec.matching {
             Some(matching) => Box::new(Find::<R>::new(sets, matching)),
-            None => Box::new(List::<R>::new(sets).skipping(order.skips)),
+            None => Box::new(List::<R>::new(sets).skipping(spec.skips)),
         },
         Kind::Elect => {
-            let attempt: Election<Cargo, R> = Conditional::new(sets, op, Nominate::new(value()), u64::MAX);
-            Box::new(OnRow::new(order.key, attempt, Teller))
+            let attempt: Election<RowValue, R> = Conditional::new(sets, op, Nomination::new(value()), u64::MAX);
+            Box::new(OnRow::new(spec.key, attempt, WriteMapper))
         }
-        Kind::DropBucket => Box::new(DropBucket::<R>::new(sets, order.author, order.keys, order.suspects)),
+        Kind::DropBucket => Box::new(DropBucket::<R>::new(sets, spec.author, spec.keys, spec.suspects)),
     }
 }
 
-/// Tells what became of writes.
+/// Converts the outcomes of writes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Teller;
+struct WriteMapper;
 
-impl Tell<WriteOutcome> for Teller {
-    fn tell(&self, outcome: WriteOutcome) -> Ended {
+impl OutcomeMapper<WriteOutcome> for WriteMapper {
+    fn tell(&self, outcome: WriteOutcome) -> Completion {
         match outcome {
             WriteOutcome::Written(stamp) => (Outcome::Wrote, Evidence::At(stamp)),
             WriteOutcome::Gated | WriteOutcome::Unknown => (Outcome::Unknown, Evidence::None),
@@ -105,8 +105,8 @@ impl Tell<WriteOutcome> for Teller {
     }
 }
 
-impl Tell<ConditionalOutcome<Cargo>> for Teller {
-    fn tell(&self, outcome: ConditionalOutcome<Cargo>) -> Ended {
+impl OutcomeMapper<ConditionalOutcome<RowValue>> for WriteMapper {
+    fn tell(&self, outcome: ConditionalOutcome<RowValue>) -> Completion {
         match outcome {
             ConditionalOutcome::Written(value) => (Outcome::Wrote, Evidence::At(value.ballot)),
             ConditionalOutcome::Refused(found) => (Outcome::Refused(writer(found.as_ref())), at(found.as_ref())),
@@ -116,12 +116,12 @@ impl Tell<ConditionalOutcome<Cargo>> for Teller {
     }
 }
 
-/// Tells what a read found. It holds whether the whole value was asked for.
+/// Converts the outcomes of reads. The field is true if the read requested the body.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct ReadTeller(bool);
+struct ReadMapper(bool);
 
-impl Tell<ReadOutcome<Cargo>> for ReadTeller {
-    fn tell(&self, outcome: ReadOutcome<Cargo>) -> Ended {
+impl OutcomeMapper<ReadOutcome<RowValue>> for ReadMapper {
+    fn tell(&self, outcome: ReadOutcome<RowValue>) -> Completion {
         match outcome {
             ReadOutcome::Found(Some(found)) if self.0 && !found.content.is_whole() => {
                 (Outcome::Found(writer(Some(&found))), Evidence::Bodiless)
@@ -132,6 +132,10 @@ impl Tell<ReadOutcome<Cargo>> for ReadTeller {
     }
 }
 
-fn at(found: Option<&Accepted<Cargo>>) -> Evidence {
+fn at(found: Option<&Accepted<RowValue>>) -> Evidence {
     Evidence::At(found.map_or(trellis_spec::stamp::Stamp::ZERO, |held| held.ballot))
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::OperationSpec as Order;

@@ -1,13 +1,13 @@
-//! Scripts: what the clients of a world do.
+//! Scripts, which list the operations of a world's clients.
 //!
-//! `W|INM|RR` is three clients in parallel: one writes, one creates if nothing is there, one reads twice. `;` separates
-//! operations of one client where letters alone would not do.
+//! `W|INM|RR` describes three concurrent clients: one writes, one writes if the object is absent, and one reads twice.
+//! `|` separates clients, and `;` separates the operations of one client. Consecutive reads need no separator.
 
 use std::fmt;
 
 use super::value::{Condition, Key, OpIndex};
 
-/// What an operation does.
+/// The kind of an operation, with its script notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// `W`: an unconditional write.
@@ -18,45 +18,45 @@ pub enum Kind {
     Put(Condition),
     /// `CDEL`: a conditional delete.
     Remove(Condition),
-    /// `AGAIN0`: operation 0, sent once more to another coordinator, under the same operation id.
+    /// `AGAIN0`: a retry of operation 0 at another coordinator, under the same operation ID.
     Again(OpIndex),
     /// `R`: a read.
     Read,
-    /// `H`: a read of the head.
+    /// `H`: a read of only the metadata.
     Head,
     /// `LIST`: a listing of all objects, page by page.
     List,
     /// `DROP`: a deletion of the bucket.
     DropBucket,
-    /// `ELECT`: a candidate stands for the next layout.
+    /// `ELECT`: a proposal of the next layout.
     Elect,
 }
 
 /// One operation of one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Deed {
-    /// Who.
+pub struct ScriptOp {
+    /// The index of the client.
     pub client: u8,
-    /// What.
+    /// The kind of operation.
     pub kind: Kind,
-    /// On which object.
+    /// The key of the object.
     pub key: Key,
 }
 
-/// All operations of all clients. Those of one client follow each other.
+/// The operations of all clients. Each client runs its operations sequentially.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// In the order in which they are written.
-    pub deeds: Vec<Deed>,
+    /// The operations, in the order of the script's text.
+    pub deeds: Vec<ScriptOp>,
     text: String,
 }
 
-/// Why a script could not be read.
+/// A syntax error in a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptError(String);
 
 impl Script {
-    /// Reads the notation. `@1` behind an operation names the object with key 1; without it, it is key 0.
+    /// Parses a script. The suffix `@1` applies an operation to key 1; the default is key 0.
     pub fn parse(text: &str) -> Result<Script, ScriptError> {
         let mut deeds = Vec::new();
         for (client, line) in (0u8..).zip(text.split('|')) {
@@ -64,13 +64,13 @@ impl Script {
                 let (name, key) = word.split_once('@').unwrap_or((word, "0"));
                 let key = Key(number(key)?);
                 for kind in kinds(name.trim())? {
-                    deeds.push(Deed { client, kind, key });
+                    deeds.push(ScriptOp { client, kind, key });
                 }
             }
         }
-        aim(&mut deeds);
-        for (op, deed) in deeds.iter().enumerate() {
-            if matches!(deed.kind, Kind::Again(first) if usize::from(first.0) >= op) {
+        resolve_conditions(&mut deeds);
+        for (op, operation) in deeds.iter().enumerate() {
+            if matches!(operation.kind, Kind::Again(first) if usize::from(first.0) >= op) {
                 return Err(ScriptError("only an earlier operation can be retried".to_owned()));
             }
         }
@@ -80,12 +80,12 @@ impl Script {
         })
     }
 
-    /// What an operation does, no matter who carries it out.
+    /// Returns the kind of an operation. For a retry, this is the kind of the original operation.
     pub fn kind(&self, op: OpIndex) -> Kind {
         self.deeds[usize::from(self.author(op).0)].kind
     }
 
-    /// The operation whose value an operation writes: itself, but for one that is sent again.
+    /// Returns the operation whose value `op` writes: the original operation for a retry, and otherwise `op` itself.
     pub fn author(&self, op: OpIndex) -> OpIndex {
         if let Kind::Again(first) = self.deeds[usize::from(op.0)].kind {
             self.author(first)
@@ -94,36 +94,40 @@ impl Script {
         }
     }
 
-    /// What one calls each client: by its number, and by what it does.
+    /// Returns a label for each client, with its index and its operations.
     pub fn clients(&self) -> Vec<String> {
         let deeds = || self.deeds.iter().enumerate();
-        let count = self.deeds.last().map_or(0, |deed| deed.client + 1);
+        let count = self.deeds.last().map_or(0, |operation| operation.client + 1);
         let client = |client: u8| {
-            let own = deeds().filter(|(_, deed)| deed.client == client);
-            let own: Vec<String> = own.map(|(op, deed)| format!("#{op} {}", deed.kind)).collect();
+            let own = deeds().filter(|(_, operation)| operation.client == client);
+            let own: Vec<String> = own.map(|(op, operation)| format!("#{op} {}", operation.kind)).collect();
             format!("client {client} ({})", own.join(", "))
         };
         (0..count).map(client).collect()
     }
 
-    /// How many objects there are.
+    /// Returns the number of objects.
     pub fn keys(&self) -> u8 {
-        self.deeds.iter().map(|deed| deed.key.0 + 1).max().unwrap_or(1)
+        self.deeds
+            .iter()
+            .map(|operation| operation.key.0 + 1)
+            .max()
+            .unwrap_or(1)
     }
 
-    /// Is it about the next layout?
+    /// Returns whether the script elects a layout.
     pub fn is_election(&self) -> bool {
-        self.deeds.iter().any(|deed| deed.kind == Kind::Elect)
+        self.deeds.iter().any(|operation| operation.kind == Kind::Elect)
     }
 
-    /// Does anybody delete the bucket?
+    /// Returns whether a client deletes the bucket, in which case the world needs a gate.
     pub fn has_gate(&self) -> bool {
-        self.deeds.iter().any(|deed| deed.kind == Kind::DropBucket)
+        self.deeds.iter().any(|operation| operation.kind == Kind::DropBucket)
     }
 }
 
 impl Kind {
-    /// Does the operation need a stamp of its own from the beginning?
+    /// Returns whether the operation needs a fresh stamp when it starts.
     pub fn is_stamped(self) -> bool {
         match self {
             Kind::Write | Kind::Delete | Kind::Put(_) | Kind::Remove(_) => true,
@@ -134,14 +138,14 @@ impl Kind {
 }
 
 fn kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
-    let unaimed = Condition::WrittenBy(OpIndex(u8::MAX));
+    let unresolved = Condition::WrittenBy(OpIndex(u8::MAX));
     Ok(match name {
         "W" => vec![Kind::Write],
         "DEL" => vec![Kind::Delete],
         "INM" => vec![Kind::Put(Condition::Absent)],
-        "IM" => vec![Kind::Put(unaimed)],
+        "IM" => vec![Kind::Put(unresolved)],
         "ANY" => vec![Kind::Put(Condition::Present)],
-        "CDEL" => vec![Kind::Remove(unaimed)],
+        "CDEL" => vec![Kind::Remove(unresolved)],
         "LIST" => vec![Kind::List],
         "DROP" => vec![Kind::DropBucket],
         "ELECT" => vec![Kind::Elect],
@@ -154,17 +158,17 @@ fn kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
     })
 }
 
-/// `IM` and `CDEL` ask for the value of the first other operation of the script that writes one.
-fn aim(deeds: &mut [Deed]) {
-    let writes = |deed: &Deed| matches!(deed.kind, Kind::Write | Kind::Put(_));
+/// Makes each `IM` and `CDEL` expect the value of the first other operation in the script that writes one.
+fn resolve_conditions(deeds: &mut [ScriptOp]) {
+    let writes = |operation: &ScriptOp| matches!(operation.kind, Kind::Write | Kind::Put(_));
     let writers: Vec<u8> = (0u8..)
         .zip(deeds.iter())
-        .filter(|(_, deed)| writes(deed))
+        .filter(|(_, operation)| writes(operation))
         .map(|(op, _)| op)
         .collect();
-    for (op, deed) in (0u8..).zip(deeds.iter_mut()) {
+    for (op, operation) in (0u8..).zip(deeds.iter_mut()) {
         if let Kind::Put(condition @ Condition::WrittenBy(_)) | Kind::Remove(condition @ Condition::WrittenBy(_)) =
-            &mut deed.kind
+            &mut operation.kind
         {
             let target = writers.iter().copied().find(|writer| *writer != op).unwrap_or(op);
             *condition = Condition::WrittenBy(OpIndex(target));
@@ -210,7 +214,11 @@ impl fmt::Display for Kind {
             Kind::Head => f.write_str("read the metadata"),
             Kind::List => f.write_str("list"),
             Kind::DropBucket => f.write_str("delete the bucket"),
-            Kind::Elect => f.write_str("stand for election"),
+            Kind::Elect => f.write_str("propose the next layout"),
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::ScriptOp as Deed;

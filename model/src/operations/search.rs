@@ -1,18 +1,18 @@
-//! A search as its driver runs it: rounds of chunks, and ordinary pages for the disputed sections.
+//! The driver of a search. It compares chunks in rounds, and reads ordinary pages for the disputed sections.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use trellis_spec::flaw::Rules;
-use trellis_spec::listing::{Counted, Scanned};
+use trellis_spec::listing::{ReplyFilter, Scanned};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Audience};
 use trellis_spec::search::{Chunk, Chunker, Search, SearchStep, Section};
 use trellis_spec::stamp::Stamp;
 
-use super::coordinator::{Answer, Call, Coordinator, Ended, Evidence, Move, Outcome, Raised, uncontested};
+use super::coordinator::{Call, CallReply, Completion, Coordinator, Evidence, Move, Outcome, ViewChange, uncontested};
 use super::listing::{Pages, PagesMove, Suspects};
-use super::value::{Cargo, Key, OpIndex, writer};
+use super::value::{Key, OpIndex, RowValue, writer};
 
 /// A client's search for the objects that one operation wrote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -47,12 +47,12 @@ impl<R: Rules> Find<R> {
         }
     }
 
-    fn matched(&self, key: Key, held: &Accepted<Cargo>) -> Option<(Key, OpIndex)> {
+    fn matched(&self, key: Key, held: &Accepted<RowValue>) -> Option<(Key, OpIndex)> {
         (writer(Some(held)) == Some(self.matching)).then_some((key, self.matching))
     }
 
     /// The reply of the replica that holds this page. Odd keys start a chunk.
-    fn chunks(&self, from: Key, page: &Scanned<Key, Cargo>) -> Vec<Chunk<Key, OpIndex>> {
+    fn chunks(&self, from: Key, page: &Scanned<Key, RowValue>) -> Vec<Chunk<Key, OpIndex>> {
         let mut chunker = Chunker::<_, _, R>::new(from);
         for (key, held) in &page.rows {
             if key.0 % 2 == 1 {
@@ -68,7 +68,7 @@ impl<R: Rules> Find<R> {
         while let Some(Section { from, end, matches }) = self.sections.pop_front() {
             self.next = end;
             let Some(matches) = matches else {
-                let pages = Pages::new(self.sets.clone(), Counted::All, Suspects::ReadAgain, self.round);
+                let pages = Pages::new(self.sets.clone(), ReplyFilter::All, Suspects::ReadAgain, self.round);
                 self.phase = Phase::Reading(Box::new(pages.between(from, end)));
                 return self.read(Pages::scan);
             };
@@ -114,13 +114,13 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
         self.read(|pages| pages.stamped(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move {
-        let chunks = match (&answer, self.next) {
-            (Answer::Scanned(page), Some(next)) if round == self.round => Some(self.chunks(next, page)),
-            (Answer::Scanned(_) | Answer::Row(_) | Answer::Pulled(_) | Answer::Refused(_), _) => None,
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        let chunks = match (&reply, self.next) {
+            (CallReply::Scanned(page), Some(next)) if round == self.round => Some(self.chunks(next, page)),
+            (CallReply::Scanned(_) | CallReply::Row(_) | CallReply::Pulled(_) | CallReply::Refused(_), _) => None,
         };
         let Phase::Searching(search) = &mut self.phase else {
-            return self.read(|pages| pages.on_answer(round, from, answer));
+            return self.read(|pages| pages.on_answer(round, from, reply));
         };
         match chunks.map(|chunks| search.on((from, chunks))) {
             Some(SearchStep::Done) => self.on_patience(),
@@ -139,15 +139,15 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
         self.advance()
     }
 
-    fn on_view(&mut self, raised: &Raised) -> Move {
-        self.sets = raised.sets.clone();
+    fn on_view(&mut self, change: &ViewChange) -> Move {
+        self.sets = change.sets.clone();
         uncontested(match self.phase {
             Phase::Searching(_) => self.advance(),
-            Phase::Reading(_) => self.read(|pages| pages.on_view(raised.sets.clone())),
+            Phase::Reading(_) => self.read(|pages| pages.on_view(change.sets.clone())),
         })
     }
 
-    fn on_deadline(&self) -> Ended {
+    fn on_deadline(&self) -> Completion {
         (Outcome::Nothing, Evidence::None)
     }
 }

@@ -1,82 +1,86 @@
-//! A new owner's sync as its driver runs it: what the owner holds already is compared, if it does that, and what is left is
-//! pulled.
+//! The driver of a new owner's sync. It optionally compares digests with the sources, and then pulls the rows that
+//! differ.
 
 use std::collections::BTreeMap;
 
 use trellis_spec::digest::comparison::Summary;
 use trellis_spec::digest::leaves::{Leaf, LeafSet, Tree};
 use trellis_spec::flaw::Rules;
-use trellis_spec::layout::{Compared, GatedRow, Pulled, Sync, SyncStep};
+use trellis_spec::layout::{DigestComparison, GatedRow, Pulled, Sync, SyncStep};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Audience;
 use trellis_spec::stamp::Stamp;
 
 use super::coordinator::{
-    Answer, Call, Coordinator, Ended, Evidence, Given, Move, Outcome, Pull, Raised, Why, asking, uncontested,
+    Call, CallReply, Completion, Coordinator, Evidence, Move, Outcome, Pull, PullReply, StampReason, ViewChange,
+    row_request, uncontested,
 };
-use super::value::{Cargo, Key};
+use super::value::{Key, RowValue};
 
 /// The sync at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Syncer<R> {
-    sync: Sync<Key, Cargo, R>,
-    before: Before,
+    sync: Sync<Key, RowValue, R>,
+    comparison: Comparison,
 }
 
-/// What comes before rows are pulled.
+/// The state of the digest comparison that precedes the pull.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Before {
-    /// Sources tell the digest of their rows.
-    Comparing { own: Tree, told: BTreeMap<NodeId, Summary> },
-    /// The own floor is raised to theirs.
-    Raising(Box<Compared>),
-    /// It is over, and this is left.
-    Over(Left),
+enum Comparison {
+    /// Waiting for the digests of the sources.
+    Comparing {
+        own: Tree,
+        summaries: BTreeMap<NodeId, Summary>,
+    },
+    /// Raising the local purge watermark to that of the sources.
+    Raising(Box<DigestComparison>),
+    /// The comparison has finished or was skipped, and these rows remain to be pulled.
+    Done(Remaining),
 }
 
-/// What is pulled.
+/// The rows to pull.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Left {
+enum Remaining {
     Everything,
     Leaves(Box<LeafSet>),
 }
 
 impl<R: Rules> Syncer<R> {
-    /// Under this view.
-    pub fn new(raised: Raised) -> Self {
+    /// Creates a sync in the given view.
+    pub fn new(change: ViewChange) -> Self {
         Syncer {
-            before: Before::of(raised.own),
-            sync: Sync::new(raised.sources),
+            comparison: Comparison::of(change.own),
+            sync: Sync::new(change.sources),
         }
     }
 
-    fn begin(&mut self, pull: impl FnOnce(&mut Sync<Key, Cargo, R>) -> SyncStep<Key, Cargo>) -> Move {
-        match self.before {
-            Before::Comparing { .. } => Move::Ask {
+    fn begin(&mut self, pull: impl FnOnce(&mut Sync<Key, RowValue, R>) -> SyncStep<Key, RowValue>) -> Move {
+        match self.comparison {
+            Comparison::Comparing { .. } => Move::Ask {
                 round: 0,
                 audience: Audience::All,
                 call: Call::Pull(Pull::Summary),
             },
-            Before::Raising(_) | Before::Over(_) => moved(pull(&mut self.sync)),
+            Comparison::Raising(_) | Comparison::Done(_) => to_move(pull(&mut self.sync)),
         }
     }
 
     fn on_summary(&mut self, from: NodeId, summary: Summary) -> Move {
-        let Before::Comparing { own, told } = &mut self.before else {
+        let Comparison::Comparing { own, summaries } = &mut self.comparison else {
             return Move::Wait;
         };
-        told.insert(from, summary);
-        let Some(compared) = self.sync.sources().compare::<R>(own, told) else {
+        summaries.insert(from, summary);
+        let Some(compared) = self.sync.sources().compare::<R>(own, summaries) else {
             return Move::Wait;
         };
         let floor = compared.floor();
-        self.before = Before::Raising(Box::new(compared));
+        self.comparison = Comparison::Raising(Box::new(compared));
         Move::Raise(floor)
     }
 
-    /// The rows of the leaves that are left, as a source sends them.
-    fn wanted(&self, pulled: Pulled<Key, Cargo>) -> Pulled<Key, Cargo> {
-        let Before::Over(Left::Leaves(leaves)) = &self.before else {
+    /// Keeps only the rows in the leaves that remain to be pulled, as a real source does.
+    fn retain_remaining(&self, pulled: Pulled<Key, RowValue>) -> Pulled<Key, RowValue> {
+        let Comparison::Done(Remaining::Leaves(leaves)) = &self.comparison else {
             return pulled;
         };
         let rows = pulled.rows.into_iter();
@@ -87,19 +91,19 @@ impl<R: Rules> Syncer<R> {
     }
 }
 
-impl Before {
+impl Comparison {
     fn of(own: Option<Tree>) -> Self {
         match own {
-            Some(own) => Before::Comparing {
+            Some(own) => Comparison::Comparing {
                 own,
-                told: BTreeMap::new(),
+                summaries: BTreeMap::new(),
             },
-            None => Before::Over(Left::Everything),
+            None => Comparison::Done(Remaining::Everything),
         }
     }
 }
 
-fn moved(step: SyncStep<Key, Cargo>) -> Move {
+fn to_move(step: SyncStep<Key, RowValue>) -> Move {
     match step {
         SyncStep::Wait => Move::Wait,
         SyncStep::Pull { round, from } => Move::Ask {
@@ -109,10 +113,10 @@ fn moved(step: SyncStep<Key, Cargo>) -> Move {
         },
         SyncStep::Raise(floor) => Move::Raise(floor),
         SyncStep::Copy(rows) => Move::Copy(rows),
-        SyncStep::Ask(key, ask) => asking(key, ask),
+        SyncStep::Ask(key, ask) => row_request(key, ask),
         SyncStep::Again { above } => Move::Stamp {
             above,
-            why: Why::Competing,
+            why: StampReason::Competing,
         },
         SyncStep::Gated(key) => Move::Gated(key),
         SyncStep::Done(_) => Move::Done(Outcome::Synced),
@@ -125,51 +129,51 @@ impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
-        moved(self.sync.again(stamp))
+        to_move(self.sync.again(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: Answer) -> Move {
+    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
         match answer {
-            Answer::Pulled(Given::Summary(summary)) => self.on_summary(from, summary),
-            Answer::Pulled(Given::Rows(pulled)) => {
-                let pulled = self.wanted(pulled);
-                moved(self.sync.on_pulled(round, from, pulled))
+            CallReply::Pulled(PullReply::Summary(summary)) => self.on_summary(from, summary),
+            CallReply::Pulled(PullReply::Rows(pulled)) => {
+                let pulled = self.retain_remaining(pulled);
+                to_move(self.sync.on_pulled(round, from, pulled))
             }
-            Answer::Row(reply) => moved(self.sync.on_reply(round, from, reply)),
-            Answer::Scanned(_) | Answer::Refused(_) => Move::Wait,
+            CallReply::Row(reply) => to_move(self.sync.on_reply(round, from, reply)),
+            CallReply::Scanned(_) | CallReply::Refused(_) => Move::Wait,
         }
     }
 
     fn on_patience(&mut self) -> Move {
-        moved(self.sync.on_patience())
+        to_move(self.sync.on_patience())
     }
 
-    fn on_view(&mut self, raised: &Raised) -> Move {
-        self.before = Before::of(raised.own.clone());
-        let pulling = self.sync.on_view(raised.sources.clone());
+    fn on_view(&mut self, change: &ViewChange) -> Move {
+        self.comparison = Comparison::of(change.own.clone());
+        let pulling = self.sync.on_view(change.sources.clone());
         uncontested(self.begin(|_| pulling))
     }
 
     fn on_raised(&mut self) -> Move {
-        let Before::Raising(compared) = &self.before else {
-            return moved(self.sync.on_raised());
+        let Comparison::Raising(compared) = &self.comparison else {
+            return to_move(self.sync.on_raised());
         };
         if compared.on_raised().is_some() {
             return Move::Done(Outcome::Synced);
         }
-        self.before = Before::Over(Left::Leaves(Box::new(*compared.left())));
-        moved(self.sync.start())
+        self.comparison = Comparison::Done(Remaining::Leaves(Box::new(*compared.left())));
+        to_move(self.sync.start())
     }
 
     fn on_copied(&mut self, blocked: Vec<(Key, Stamp)>) -> Move {
-        moved(self.sync.on_copied(blocked))
+        to_move(self.sync.on_copied(blocked))
     }
 
     fn on_gated(&mut self, row: GatedRow) -> Move {
-        moved(self.sync.on_gated(row))
+        to_move(self.sync.on_gated(row))
     }
 
-    fn on_deadline(&self) -> Ended {
+    fn on_deadline(&self) -> Completion {
         (Outcome::Nothing, Evidence::None)
     }
 }

@@ -1,26 +1,26 @@
-//! The values of the modelled rows, and the conditions put on them.
+//! The values of the modelled rows, and the conditions on them.
 //!
-//! Every write makes a value of its own, named after the operation that made it, so that a history tells which write a
-//! read saw.
+//! Every write creates a distinct value, identified by its operation, so that a history shows which write a read
+//! returned.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 use trellis_spec::flaw::Rules;
-use trellis_spec::gate::{Fate, Gate, may_decide};
+use trellis_spec::gate::{DeletionDecision, Gate, may_decide};
 use trellis_spec::register::{Accepted, Change, Content, Decision, OpId, Value};
 
-/// A row of the modelled partition, in the order in which rows are listed.
+/// The key of a row in the modelled partition. Rows are listed in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key(pub u8);
 
-/// An operation of a script, by its place in it.
+/// The position of an operation in its script.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpIndex(pub u8);
 
 impl fmt::Debug for OpIndex {
-    /// As transcripts have it.
+    /// Uses the notation of transcripts, such as `#0`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "#{}", self.0)
     }
@@ -29,17 +29,17 @@ impl fmt::Debug for OpIndex {
 /// The inline body of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Body {
-    /// There is none: the object has blocks.
+    /// The object is stored in blocks, and has no inline body.
     Absent,
-    /// It is here.
+    /// The inline body is included.
     Here,
-    /// There is one, and this is only the head.
+    /// The object has an inline body, but this copy holds only the metadata.
     Detached,
 }
 
-/// What a row holds.
+/// The value of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Cargo {
+pub enum RowValue {
     /// The object that this operation wrote.
     Object(OpIndex, Body),
     /// The bucket's gate.
@@ -51,36 +51,36 @@ pub enum Cargo {
 /// The bucket's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Bucket {
-    /// In use. So is a bucket whose row was never written.
+    /// The bucket is in use. A row that was never written also has this state.
     Active,
-    /// This deletion finds out whether it is empty.
+    /// The deletion with this ID is checking whether the bucket is empty.
     Deleting(OpId),
-    /// Gone for good.
+    /// The bucket is permanently deleted.
     Deleted,
 }
 
-impl Value for Cargo {
+impl Value for RowValue {
     fn head(&self) -> Self {
         match *self {
-            Cargo::Object(by, Body::Here) => Cargo::Object(by, Body::Detached),
-            Cargo::Object(_, Body::Absent | Body::Detached) | Cargo::Gate(_) | Cargo::Bucket(_) => *self,
+            RowValue::Object(by, Body::Here) => RowValue::Object(by, Body::Detached),
+            RowValue::Object(_, Body::Absent | Body::Detached) | RowValue::Gate(_) | RowValue::Bucket(_) => *self,
         }
     }
 
     fn is_whole(&self) -> bool {
-        !matches!(self, Cargo::Object(_, Body::Detached))
+        !matches!(self, RowValue::Object(_, Body::Detached))
     }
 
     fn keeps_stamp(&self) -> bool {
-        matches!(self, Cargo::Gate(_))
+        matches!(self, RowValue::Gate(_))
     }
 }
 
-/// Which operation wrote the object that a row holds, if it holds one.
-pub fn writer(found: Option<&Accepted<Cargo>>) -> Option<OpIndex> {
+/// Returns the operation that wrote the object in a row, or `None` if the row holds no object.
+pub fn writer(found: Option<&Accepted<RowValue>>) -> Option<OpIndex> {
     match found?.content.live()? {
-        Cargo::Object(by, _) => Some(*by),
-        Cargo::Gate(_) | Cargo::Bucket(_) => None,
+        RowValue::Object(by, _) => Some(*by),
+        RowValue::Gate(_) | RowValue::Bucket(_) => None,
     }
 }
 
@@ -91,12 +91,12 @@ pub enum Condition {
     Absent,
     /// `If-Match: *`.
     Present,
-    /// `If-Match` with the entity tag of what this operation wrote.
+    /// `If-Match` with the ETag of the object that this operation wrote.
     WrittenBy(OpIndex),
 }
 
 impl Condition {
-    /// Does it hold of a row with this object?
+    /// Returns whether the condition holds for a row with this object.
     pub fn holds(self, object: Option<OpIndex>) -> bool {
         match self {
             Condition::Absent => object.is_none(),
@@ -108,15 +108,15 @@ impl Condition {
 
 /// A conditional write of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Guarded {
-    /// When.
+pub struct ConditionalChange {
+    /// The condition on the current object.
     pub condition: Condition,
-    /// What.
-    pub content: Content<Cargo>,
+    /// The content to write if the condition holds.
+    pub content: Content<RowValue>,
 }
 
-impl Change<Cargo> for Guarded {
-    fn decide(&self, current: Option<&Accepted<Cargo>>) -> Decision<Cargo> {
+impl Change<RowValue> for ConditionalChange {
+    fn decide(&self, current: Option<&Accepted<RowValue>>) -> Decision<RowValue> {
         if self.condition.holds(writer(current)) {
             Decision::Write(self.content.clone())
         } else {
@@ -128,30 +128,34 @@ impl Change<Cargo> for Guarded {
 /// The compare-and-swaps of a bucket deletion.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketChange<R> {
-    /// The deletion.
+    /// The ID of the deletion.
     pub me: OpId,
-    /// What is to happen; nothing: the bucket is claimed.
-    pub fate: Option<Fate>,
-    /// The rules in force.
+    /// The deletion's decision, or `None` for the first swap, which claims the bucket.
+    pub fate: Option<DeletionDecision>,
+    /// The protocol rules, which differ in a mutant.
     pub rules: PhantomData<R>,
 }
 
-impl<R: Rules> Change<Cargo> for BucketChange<R> {
-    fn decide(&self, current: Option<&Accepted<Cargo>>) -> Decision<Cargo> {
+impl<R: Rules> Change<RowValue> for BucketChange<R> {
+    fn decide(&self, current: Option<&Accepted<RowValue>>) -> Decision<RowValue> {
         let state = match current.and_then(|held| held.content.live()) {
-            Some(Cargo::Bucket(state)) => *state,
-            Some(Cargo::Object(..) | Cargo::Gate(_)) | None => Bucket::Active,
+            Some(RowValue::Bucket(state)) => *state,
+            Some(RowValue::Object(..) | RowValue::Gate(_)) | None => Bucket::Active,
         };
         let next = match (state, self.fate) {
             (Bucket::Active | Bucket::Deleting(_), None) => Some(Bucket::Deleting(self.me)),
             (Bucket::Deleting(owner), Some(fate)) if may_decide::<R>(owner, self.me) => Some(match fate {
-                Fate::Active => Bucket::Active,
-                Fate::Deleted => Bucket::Deleted,
+                DeletionDecision::Active => Bucket::Active,
+                DeletionDecision::Deleted => Bucket::Deleted,
             }),
             (Bucket::Active | Bucket::Deleting(_), Some(_)) | (Bucket::Deleted, _) => None,
         };
         next.map_or(Decision::Refuse, |next| {
-            Decision::Write(Content::Value(Cargo::Bucket(next)))
+            Decision::Write(Content::Value(RowValue::Bucket(next)))
         })
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ConditionalChange as Guarded, RowValue as Cargo};

@@ -4,7 +4,7 @@ use super::Size;
 use crate::worlds::exception::Exception;
 
 impl Size {
-    /// The same size, in which the claim must be violated because of this exception.
+    /// Makes this size expect a violation of its claim because of `exception`.
     pub(crate) fn expects(self, exception: Exception) -> Self {
         Size {
             about: exception.title(),

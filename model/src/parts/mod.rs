@@ -1,4 +1,7 @@
-//! What claims are made of: sizes at which they are checked, and mutants that they notice.
+//! The components of a claim: the sizes at which it is checked, and the mutants that it must detect.
+//!
+//! A [`Size`] is a bounded configuration of one world. A [`Mutant`] is a size with one guard removed, so its search
+//! must find a counterexample. This module builds the world for either of them, and runs the search.
 
 mod exception;
 mod mutant;
@@ -31,48 +34,48 @@ use crate::worlds::usage::{self, Layouts, UsageWorld};
 use crate::worlds::versions::attempts::{self, AttemptWorld};
 use crate::worlds::versions::{self, Setup, VersionWorld};
 
-/// A sentence that is checked.
+/// A property that the model checker verifies.
 pub struct Claim {
-    /// C1, C2, … as the protocols' page has it, or a word.
+    /// The name: an identifier from the documentation, such as `C1`, or a word.
     pub name: &'static str,
-    /// The sentence.
+    /// The statement of the property.
     pub sentence: &'static str,
-    /// Where it comes from.
+    /// The document or paper that states the property.
     pub source: &'static str,
-    /// Where it is checked.
+    /// The configurations in which the claim is checked.
     pub sizes: Vec<Size>,
-    /// What it notices.
+    /// The mutants that the claim must detect.
     pub mutants: Vec<Mutant>,
 }
 
-/// One configuration.
+/// A bounded configuration in which a claim is checked.
 pub struct Size {
-    /// What clients do.
+    /// The clients' operations, in the notation of the size's world.
     pub script: &'static str,
-    /// What is particular about it, in words.
+    /// A short description of the configuration, for its title.
     pub about: &'static str,
-    /// How many replicas there are.
+    /// The number of replicas.
     pub replicas: u8,
-    /// The particulars.
-    pub particulars: Particulars,
-    /// How it is searched.
+    /// The kind of world, and its parameters.
+    pub particulars: WorldConfig,
+    /// The search strategy.
     pub search: Search,
-    /// How many different states there are, where that is known.
+    /// The expected number of distinct states, if it is known.
     pub unique: Option<usize>,
-    /// How many seconds it took once, for orientation.
+    /// The duration of one earlier search, in seconds. It is informational.
     pub took_s: Option<u32>,
-    /// How long it takes.
+    /// Whether the size is small enough for every test run.
     pub effort: Effort,
 }
 
-/// What is particular about a configuration, in a world of rows, of blocks, or of a protocol of the workbench.
+/// The kind of world that a size uses, and the parameters of that world.
 #[derive(Clone, Copy)]
-pub enum Particulars {
-    /// Rows: this is done to the script's world.
+pub enum WorldConfig {
+    /// Rows. The function configures the world that is built from the script.
     Rows(fn(&mut World)),
-    /// Blocks: this happens.
+    /// Blocks, with this plan of operations and faults.
     Blocks(Plan),
-    /// Changes that a listener is told of.
+    /// Event notifications for the changes of one row.
     Events,
     /// A usage query, under these layouts.
     Usage(Layouts),
@@ -90,7 +93,7 @@ pub enum Particulars {
     ItemIndex,
     /// Keys that move between shards.
     Shards(shards::Setup),
-    /// A protocol of the workbench: this is checked of it.
+    /// A workbench protocol, with the guarantee to check and the faults.
     Bench(Trial),
     /// A peer that runs an older version.
     OlderPeer,
@@ -108,13 +111,16 @@ pub enum Particulars {
     Lifecycle,
 }
 
+#[doc(hidden)]
+pub use self::WorldConfig as Particulars;
+
 /// The world of a size or of a mutant.
 pub enum Subject {
     /// Rows.
     Rows(Box<World>),
     /// Blocks.
     Blocks(BlockWorld),
-    /// Changes that a listener is told of.
+    /// Event notifications for the changes of one row.
     Events(EventWorld),
     /// A usage query.
     Usage(UsageWorld),
@@ -132,7 +138,7 @@ pub enum Subject {
     ItemIndex(IndexWorld),
     /// Keys that move between shards.
     Shards(ShardWorld),
-    /// A protocol of the workbench.
+    /// A workbench protocol.
     Bench(Case),
     /// A peer that runs an older version.
     OlderPeer(OlderPeerWorld),
@@ -150,42 +156,45 @@ pub enum Subject {
     Lifecycle(LifecycleWorld),
 }
 
-/// How long a size takes.
+/// The cost of searching a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// Seconds: part of every test run.
+    /// The search takes seconds, and is part of every test run.
     Small,
-    /// Minutes: for a person to run.
+    /// The search takes minutes, and is run manually.
     Large,
 }
 
-/// A broken world that a claim must notice.
+/// A protocol with one guard removed, which a claim must detect.
 pub struct Mutant {
-    /// Its name.
+    /// The name that selects the mutant on the command line.
     pub name: &'static str,
-    /// The guard that it lacks.
+    /// A description of the removed guard.
     pub guard: &'static str,
-    /// The rule that is left out, where it is one of the specification.
+    /// The flaw that disables the guard, if the guard is in `trellis-spec`.
     pub flaw: Option<Flaw>,
-    /// Where it is noticed.
+    /// The size in which the search finds a counterexample.
     pub size: Size,
 }
 
-/// What a search found.
-pub type Report = check::Report<Way>;
+/// The result of a search.
+pub type Report = check::Report<Counterexample>;
 
-/// A way to a failure.
+/// A path to a state that violates a claim.
 #[derive(Debug)]
-pub enum Way {
-    /// One of rows, which can be saved and walked again.
+pub enum Counterexample {
+    /// A path in a world of rows, which can be saved and replayed.
     Walked(Trace),
-    /// The same of blocks.
+    /// A path in a world of blocks, which can be saved and replayed.
     Blocks(Path<blocks::State, blocks::Action>),
-    /// What happened in a world of the workbench, which has one initial state.
+    /// The actions from the only initial state of a workbench world.
     Bench(Vec<workbench::world::Action>),
-    /// One that is told only.
+    /// A path that is available only as text, and cannot be replayed.
     Told(String),
 }
+
+#[doc(hidden)]
+pub use self::Counterexample as Way;
 
 impl Claim {
     /// The world of the size with this title, or of the mutant with this name.
@@ -198,7 +207,7 @@ impl Claim {
 }
 
 impl Subject {
-    /// The world of rows; nothing for others.
+    /// The world of rows, or `None` for any other kind of world.
     pub fn rows(self) -> Option<World> {
         match self {
             Subject::Rows(world) => Some(*world),
@@ -225,43 +234,43 @@ impl Subject {
 }
 
 impl Size {
-    /// The world of rows, under sound rules; nothing for others.
+    /// The size's world with all guards enabled, or `None` if it is not a world of rows.
     pub fn world(&self) -> Option<World> {
         self.subject(None).rows()
     }
 
-    /// The world, under rules that lack this guard.
-    pub fn subject(&self, lacks: Option<Flaw>) -> Subject {
+    /// Builds the size's world, with the guard of `flaw` disabled if one is given.
+    pub fn subject(&self, flaw: Option<Flaw>) -> Subject {
         match self.particulars {
-            Particulars::Rows(set) => {
+            WorldConfig::Rows(set) => {
                 let mut world = self.rows(set).expecting(self.exception());
-                if let Some(flaw) = lacks {
+                if let Some(flaw) = flaw {
                     world.protocol = world.protocol.less(flaw);
                 }
                 Subject::Rows(Box::new(world))
             }
-            Particulars::Blocks(plan) => Subject::Blocks(BlockWorld::new(plan, lacks)),
-            Particulars::Events => Subject::Events(EventWorld::new(self.script, lacks)),
-            Particulars::Date => Subject::Date(DateWorld::new(self.script, lacks)),
-            Particulars::Keys => Subject::Keys(KeyWorld::new(self.script, lacks)),
-            Particulars::OlderPeer => Subject::OlderPeer(OlderPeerWorld::new(self.script, lacks)),
-            Particulars::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, lacks)),
-            Particulars::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, lacks, self.exception())),
-            Particulars::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, lacks)),
-            Particulars::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, lacks)),
-            Particulars::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, lacks)),
-            Particulars::Attempts => Subject::Attempts(AttemptWorld::new(self.script, lacks)),
-            Particulars::Versions(setup) => {
-                Subject::Versions(VersionWorld::new(self.script, setup, lacks).expecting(self.exception()))
+            WorldConfig::Blocks(plan) => Subject::Blocks(BlockWorld::new(plan, flaw)),
+            WorldConfig::Events => Subject::Events(EventWorld::new(self.script, flaw)),
+            WorldConfig::Date => Subject::Date(DateWorld::new(self.script, flaw)),
+            WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
+            WorldConfig::OlderPeer => Subject::OlderPeer(OlderPeerWorld::new(self.script, flaw)),
+            WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
+            WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
+            WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
+            WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
+            WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
+            WorldConfig::Attempts => Subject::Attempts(AttemptWorld::new(self.script, flaw)),
+            WorldConfig::Versions(setup) => {
+                Subject::Versions(VersionWorld::new(self.script, setup, flaw).expecting(self.exception()))
             }
-            Particulars::Causal(setup) => {
-                Subject::Causal(CausalWorld::new(self.script, setup, lacks).expecting(self.exception()))
+            WorldConfig::Causal(setup) => {
+                Subject::Causal(CausalWorld::new(self.script, setup, flaw).expecting(self.exception()))
             }
-            Particulars::ItemIndex => Subject::ItemIndex(IndexWorld::new(self.script, lacks)),
-            Particulars::Shards(setup) => Subject::Shards(ShardWorld::new(self.script, setup, lacks)),
-            Particulars::Recovery(setup) => Subject::Recovery(RecoveryWorld::new(self.script, setup, lacks)),
-            Particulars::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, lacks)),
-            Particulars::Bench(trial) => Subject::Bench(Case {
+            WorldConfig::ItemIndex => Subject::ItemIndex(IndexWorld::new(self.script, flaw)),
+            WorldConfig::Shards(setup) => Subject::Shards(ShardWorld::new(self.script, setup, flaw)),
+            WorldConfig::Recovery(setup) => Subject::Recovery(RecoveryWorld::new(self.script, setup, flaw)),
+            WorldConfig::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, flaw)),
+            WorldConfig::Bench(trial) => Subject::Bench(Case {
                 trial,
                 script: self.script,
                 nodes: self.replicas,
@@ -269,34 +278,34 @@ impl Size {
         }
     }
 
-    /// Whether what is claimed holds here, or is known not to.
+    /// The expected verdict: whether the claim holds at this size, or is known to be violated.
     pub fn verdict(&self) -> Verdict {
         match self.particulars {
             _ if self.exception().is_some() => Verdict::Broken,
-            Particulars::Rows(_)
-            | Particulars::Blocks(_)
-            | Particulars::Events
-            | Particulars::Usage(_)
-            | Particulars::Date
-            | Particulars::Keys
-            | Particulars::OlderPeer
-            | Particulars::SoleReplica
-            | Particulars::StaleCopy
-            | Particulars::Annotations
-            | Particulars::DerivedRow
-            | Particulars::Lifecycle
-            | Particulars::Attempts
-            | Particulars::ItemIndex
-            | Particulars::Shards(_)
-            | Particulars::Recovery(_)
-            | Particulars::Versions(_)
-            | Particulars::Causal(_) => Verdict::Kept,
-            Particulars::Bench(trial) => trial.verdict,
+            WorldConfig::Rows(_)
+            | WorldConfig::Blocks(_)
+            | WorldConfig::Events
+            | WorldConfig::Usage(_)
+            | WorldConfig::Date
+            | WorldConfig::Keys
+            | WorldConfig::OlderPeer
+            | WorldConfig::SoleReplica
+            | WorldConfig::StaleCopy
+            | WorldConfig::Annotations
+            | WorldConfig::DerivedRow
+            | WorldConfig::Lifecycle
+            | WorldConfig::Attempts
+            | WorldConfig::ItemIndex
+            | WorldConfig::Shards(_)
+            | WorldConfig::Recovery(_)
+            | WorldConfig::Versions(_)
+            | WorldConfig::Causal(_) => Verdict::Kept,
+            WorldConfig::Bench(trial) => trial.verdict,
         }
     }
 
     fn rows(&self, set: fn(&mut World)) -> World {
-        let script = Script::parse(self.script).expect("scripts of claims are well formed");
+        let script = Script::parse(self.script).expect("a claim's script is valid");
         let mut world = World::new(script, self.replicas);
         set(&mut world);
         if self.search == Search::Strides {
@@ -306,62 +315,64 @@ impl Size {
         }
     }
 
-    /// Searches it under sound rules.
+    /// Searches the size with all guards enabled.
     pub fn search(&self) -> Report {
         self.search_as(self.search)
     }
 
-    /// Searches it otherwise.
+    /// Searches the size with all guards enabled, using another strategy.
     pub fn search_as(&self, search: Search) -> Report {
         self.search_without(None, search)
     }
 
-    fn search_without(&self, lacks: Option<Flaw>, by: Search) -> Report {
-        match self.subject(lacks) {
-            Subject::Rows(world) => rows::search(&world, by).map(|way| way.map_or_else(Way::Told, Way::Walked)),
-            Subject::Blocks(world) => blocks::search(world, by).map(Way::Blocks),
-            Subject::Events(world) => events::search(world, by).map(Way::Told),
-            Subject::Date(world) => date::search(world, by).map(Way::Told),
-            Subject::Keys(world) => key_deletion::search(world, by).map(Way::Told),
-            Subject::OlderPeer(world) => older_peers::search(world, by).map(Way::Told),
-            Subject::SoleReplica(world) => sole_replica::search(world, by).map(Way::Told),
-            Subject::StaleCopy(world) => stale_copy::search(world, by).map(Way::Told),
-            Subject::Annotations(world) => annotations::search(world, by).map(Way::Told),
-            Subject::DerivedRow(world) => derived_rows::search(world, by).map(Way::Told),
-            Subject::Lifecycle(world) => lifecycle_pause::search(world, by).map(Way::Told),
-            Subject::Attempts(world) => attempts::search(world, by).map(Way::Told),
-            Subject::Versions(world) => versions::search(world, by).map(Way::Told),
-            Subject::Causal(world) => causal::search(world, by).map(Way::Told),
-            Subject::ItemIndex(world) => index::search(world, by).map(Way::Told),
-            Subject::Shards(world) => shards::search(world, by).map(Way::Told),
-            Subject::Recovery(world) => recovery::search(world, by).map(Way::Told),
-            Subject::Usage(world) => usage::search(world, by).map(Way::Told),
-            Subject::Bench(case) => case.search(by).map(Way::Bench),
+    fn search_without(&self, flaw: Option<Flaw>, by: Search) -> Report {
+        match self.subject(flaw) {
+            Subject::Rows(world) => {
+                rows::search(&world, by).map(|path| path.map_or_else(Counterexample::Told, Counterexample::Walked))
+            }
+            Subject::Blocks(world) => blocks::search(world, by).map(Counterexample::Blocks),
+            Subject::Events(world) => events::search(world, by).map(Counterexample::Told),
+            Subject::Date(world) => date::search(world, by).map(Counterexample::Told),
+            Subject::Keys(world) => key_deletion::search(world, by).map(Counterexample::Told),
+            Subject::OlderPeer(world) => older_peers::search(world, by).map(Counterexample::Told),
+            Subject::SoleReplica(world) => sole_replica::search(world, by).map(Counterexample::Told),
+            Subject::StaleCopy(world) => stale_copy::search(world, by).map(Counterexample::Told),
+            Subject::Annotations(world) => annotations::search(world, by).map(Counterexample::Told),
+            Subject::DerivedRow(world) => derived_rows::search(world, by).map(Counterexample::Told),
+            Subject::Lifecycle(world) => lifecycle_pause::search(world, by).map(Counterexample::Told),
+            Subject::Attempts(world) => attempts::search(world, by).map(Counterexample::Told),
+            Subject::Versions(world) => versions::search(world, by).map(Counterexample::Told),
+            Subject::Causal(world) => causal::search(world, by).map(Counterexample::Told),
+            Subject::ItemIndex(world) => index::search(world, by).map(Counterexample::Told),
+            Subject::Shards(world) => shards::search(world, by).map(Counterexample::Told),
+            Subject::Recovery(world) => recovery::search(world, by).map(Counterexample::Told),
+            Subject::Usage(world) => usage::search(world, by).map(Counterexample::Told),
+            Subject::Bench(case) => case.search(by).map(Counterexample::Bench),
         }
     }
 
-    /// What one calls it.
+    /// The title that identifies the size in output and on the command line.
     pub fn title(&self) -> String {
-        if let Particulars::Bench(trial) = self.particulars {
+        if let WorldConfig::Bench(trial) = self.particulars {
             return format!("{} ({}; {})", self.script, trial.guarantee.name(), self.about);
         }
-        if let Particulars::Versions(setup) = self.particulars {
+        if let WorldConfig::Versions(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
-        if let Particulars::Causal(setup) = self.particulars {
+        if let WorldConfig::Causal(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
-        if let Particulars::Shards(setup) = self.particulars {
+        if let WorldConfig::Shards(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
-        if let Particulars::Recovery(setup) = self.particulars {
+        if let WorldConfig::Recovery(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
-        let five = if self.replicas == 3 {
+        let suffix = if self.replicas == 3 {
             String::new()
         } else {
             format!(", {} replicas", self.replicas)
         };
-        format!("{} ({}{five})", self.script, self.about)
+        format!("{} ({}{suffix})", self.script, self.about)
     }
 }

@@ -9,13 +9,13 @@ use crate::search::check::Search;
 use crate::worlds::rows::World;
 
 impl Mutant {
-    /// A rule of the specification left out, which gives it its name.
+    /// A mutant that disables a guard in `trellis-spec`. Its name and description come from the flaw.
     pub(crate) fn rule(flaw: Flaw, size: Size) -> Self {
-        static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| Flaw::ALL.iter().map(in_words).collect());
+        static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| Flaw::ALL.iter().map(kebab_case).collect());
         Mutant::named(&NAMES[flaw as usize], flaw.guard(), flaw, size)
     }
 
-    /// The same where it is a guard of something else as well.
+    /// As [`Mutant::rule`], with a custom name and description, for a guard that also protects another property.
     pub(crate) fn named(name: &'static str, guard: &'static str, flaw: Flaw, size: Size) -> Self {
         Mutant {
             name,
@@ -25,8 +25,8 @@ impl Mutant {
         }
     }
 
-    /// A fault around the rules, which the size's particulars bring.
-    pub(crate) fn around(name: &'static str, guard: &'static str, size: Size) -> Self {
+    /// A mutant that disables no guard in `trellis-spec`. The configuration of its size introduces the defect.
+    pub(crate) fn configured(name: &'static str, guard: &'static str, size: Size) -> Self {
         Mutant {
             name,
             guard,
@@ -35,24 +35,24 @@ impl Mutant {
         }
     }
 
-    /// The broken world of rows; nothing for others.
+    /// The mutant's world, or `None` if it is not a world of rows.
     pub fn world(&self) -> Option<World> {
         self.size.subject(self.flaw).rows()
     }
 
-    /// Searches the broken world.
+    /// Searches the mutant's world for a counterexample.
     pub fn search(&self) -> Report {
         self.search_as(self.size.search)
     }
 
-    /// Searches it otherwise.
+    /// Searches the mutant's world, using another strategy than that of its size.
     pub fn search_as(&self, search: Search) -> Report {
         self.size.search_without(self.flaw, search)
     }
 }
 
-/// `write-below-quorum` for `WriteBelowQuorum`.
-fn in_words(flaw: &Flaw) -> String {
+/// Returns `write-below-quorum` for `WriteBelowQuorum`.
+fn kebab_case(flaw: &Flaw) -> String {
     let mut words = String::new();
     for letter in format!("{flaw:?}").chars() {
         if letter.is_uppercase() && !words.is_empty() {

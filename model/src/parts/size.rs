@@ -1,18 +1,18 @@
 //! The constructors of sizes.
 
-use super::{Effort, Particulars, Size};
+use super::{Effort, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::rows::World;
 use crate::worlds::usage::Layouts;
 
 impl Size {
-    /// A size searched completely, in every order of clocks, with three replicas.
+    /// Three replicas, searched exhaustively under every ordering of the clocks.
     pub(crate) fn small(script: &'static str, about: &'static str, unique: usize, set: fn(&mut World)) -> Self {
         Size {
             script,
             about,
             replicas: 3,
-            particulars: Particulars::Rows(set),
+            particulars: WorldConfig::Rows(set),
             search: Search::Exhaustive,
             unique: Some(unique),
             took_s: None,
@@ -20,10 +20,10 @@ impl Size {
         }
     }
 
-    /// Changes of one row, each through the node of its letter, searched completely.
+    /// Changes of one row, each through the node of its letter, searched exhaustively.
     pub(crate) fn events(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
-            particulars: Particulars::Events,
+            particulars: WorldConfig::Events,
             unique: unique.into(),
             ..Size::small(script, about, 0, |_| ())
         }
@@ -32,7 +32,7 @@ impl Size {
     /// A key deletion concurrent with writes, each through the node of its letter, searched exhaustively.
     pub(crate) fn keys(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
-            particulars: Particulars::Keys,
+            particulars: WorldConfig::Keys,
             ..Size::events(script, about, unique)
         }
     }
@@ -40,7 +40,7 @@ impl Size {
     /// A deletion by an older peer concurrent with the writes of an upgraded node, searched exhaustively.
     pub(crate) fn older_peer(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
-            particulars: Particulars::OlderPeer,
+            particulars: WorldConfig::OlderPeer,
             ..Size::events(script, about, unique)
         }
     }
@@ -49,7 +49,7 @@ impl Size {
     pub(crate) fn sole_replica(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
             replicas: script.len() as _,
-            particulars: Particulars::SoleReplica,
+            particulars: WorldConfig::SoleReplica,
             ..Size::events(script, about, unique)
         }
     }
@@ -57,7 +57,7 @@ impl Size {
     /// The restarts and other events of one node, in any order, searched exhaustively.
     pub(crate) fn stale_copy(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
-            particulars: Particulars::StaleCopy,
+            particulars: WorldConfig::StaleCopy,
             ..Size::events(script, about, unique)
         }
     }
@@ -70,12 +70,12 @@ impl Size {
         layouts: Layouts,
     ) -> Self {
         Size {
-            particulars: Particulars::Usage(layouts),
+            particulars: WorldConfig::Usage(layouts),
             ..Size::events(script, about, unique)
         }
     }
 
-    /// The same, and how many seconds it took.
+    /// Records the duration of a search of this size.
     pub(crate) fn took(self, seconds: u32) -> Self {
         Size {
             took_s: Some(seconds),
@@ -83,7 +83,7 @@ impl Size {
         }
     }
 
-    /// The same, but for a person to run.
+    /// As [`Size::small`], for a search that is run manually.
     pub(crate) fn large(
         script: &'static str,
         about: &'static str,
@@ -98,7 +98,7 @@ impl Size {
     }
 
     /// Random walks over five replicas.
-    pub(crate) fn five(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    pub(crate) fn five_replicas(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
         Size {
             replicas: 5,
             search: Search::Walks {
@@ -116,30 +116,30 @@ impl Size {
         script: &'static str,
         about: &'static str,
         walks: usize,
-        met: usize,
+        visited: usize,
         set: fn(&mut World),
     ) -> Self {
         Size {
             search: Search::Biased { seed: 6, walks },
-            ..Size::small(script, about, met, set)
+            ..Size::small(script, about, visited, set)
         }
     }
 
-    /// The same, for a person to run.
+    /// As [`Size::walk`], with 50,000 walks that are run manually.
     pub(crate) fn long_walk(
         script: &'static str,
         about: &'static str,
-        met: impl Into<Option<usize>>,
+        visited: impl Into<Option<usize>>,
         set: fn(&mut World),
     ) -> Self {
         Size {
-            unique: met.into(),
+            unique: visited.into(),
             effort: Effort::Large,
             ..Size::walk(script, about, 50_000, 0, set)
         }
     }
 
-    /// Every state that strides lead to, where layouts follow each other.
+    /// An exhaustive search of layout changes by [`Search::Strides`].
     pub(crate) fn strides(script: &'static str, about: &'static str, unique: usize, set: fn(&mut World)) -> Self {
         Size {
             search: Search::Strides,
@@ -147,7 +147,7 @@ impl Size {
         }
     }
 
-    /// The same, for a person to run.
+    /// As [`Size::strides`], for a search that is run manually.
     pub(crate) fn long_strides(
         script: &'static str,
         about: &'static str,
@@ -160,8 +160,8 @@ impl Size {
         }
     }
 
-    /// The nearest states only, for a person to run.
-    pub(crate) fn near(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    /// A breadth-first search of a limited number of states, which is run manually.
+    pub(crate) fn long_breadth_first(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
         const NEAREST: usize = 2_000_000;
         Size {
             search: Search::Nearest(NEAREST),
@@ -170,15 +170,15 @@ impl Size {
         }
     }
 
-    /// Where a mutant is looked for that seldom shows itself in the nearest states.
-    pub(crate) fn chase(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    /// Random walks, for a mutant whose counterexamples are too deep for a breadth-first search.
+    pub(crate) fn deep_walk(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
         Size {
             unique: None,
             ..Size::walk(script, about, 1_000_000, 0, set)
         }
     }
 
-    /// The same walks from another seed, on which the mutant shows itself soon.
+    /// Sets the seed of the random walks, so that they find a mutant's counterexample early.
     pub(crate) fn seeded(self, seed: u64) -> Self {
         let search = match self.search {
             Search::Biased { walks, .. } => Search::Biased { seed, walks },
@@ -188,11 +188,11 @@ impl Size {
         Size { search, ..self }
     }
 
-    /// Where a mutant is looked for, nearest states first.
-    pub(crate) fn hunt(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
-        const MOST_STATES: usize = 60_000_000;
+    /// A breadth-first search for a mutant's counterexample.
+    pub(crate) fn breadth_first(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+        const STATES_MAX: usize = 60_000_000;
         Size {
-            search: Search::Nearest(MOST_STATES),
+            search: Search::Nearest(STATES_MAX),
             unique: None,
             ..Size::small(script, about, 0, set)
         }

@@ -14,16 +14,16 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::Audience;
 use trellis_spec::stamp::Incarnation;
 
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::{Key, OpIndex};
 use crate::parts::{Claim, Size};
 use crate::search::check::Search;
 use crate::workbench::guarantee::Guarantee::{self, Converges, ReadAfterWrite};
 use crate::workbench::state::Progress;
-use crate::workbench::trial::CALM;
-use crate::workbench::{self, Conditions, Here, Links, Membership, Party, Protocol, State};
-use crate::worlds::rules::{Less, sound, without};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{self, Conditions, Context, Links, Membership, Party, Protocol, State};
+use crate::worlds::rules::{MutantRules, sound, without};
 
 pub(super) const KEEPS_WRITES: Guarantee = Guarantee::Invariant("unread writes are kept");
 
@@ -119,15 +119,15 @@ impl Causal {
 
     fn drive(
         &self,
-        operation: &mut Operation<Bytes, Less>,
+        operation: &mut Operation<Bytes, MutantRules>,
         input: Input<Response<Bytes>>,
-        here: &mut Here<'_, Message>,
+        ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
         self.select_rules();
         match operation.on(input) {
             Step::Wait => None,
             Step::Send { round, request } => {
-                here.send_all(&Message::Request(round, request));
+                ctx.send_all(&Message::Request(round, request));
                 None
             }
             Step::Done(causal::Outcome::Written) => Some(Outcome::Wrote),
@@ -144,13 +144,13 @@ impl Causal {
 impl Protocol for Causal {
     type Message = Message;
     type Node = Node;
-    type Client = Operation<Bytes, Less>;
+    type Client = Operation<Bytes, MutantRules>;
 
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::NotOffered;
 
-    fn begin(&self, request: workbench::Request, here: &mut Here<'_, Message>) -> Self::Client {
+    fn begin(&self, request: workbench::Request, ctx: &mut Context<'_, Message>) -> Self::Client {
         let op = request.op.0;
         let entry = Entry {
             replaces: (0..op).filter(|_| self.replaces_earlier_writes).map(dot).collect(),
@@ -159,28 +159,30 @@ impl Protocol for Causal {
         };
         let (dot, bytes) = (dot(op), Some([op]));
         let command = match request.is_read() {
-            true => Command::Read(Audience::One(NodeId(u64::from(here.nearest)))),
+            true => Command::Read(Audience::One(NodeId(u64::from(ctx.nearest)))),
             false => Command::Write(Value { dot, entry, bytes }),
         };
-        let members = here.config.members.iter().map(|member| NodeId(u64::from(*member)));
+        let members = ctx.config.members.iter().map(|member| NodeId(u64::from(*member)));
         let mut operation = Operation::new(command, ReplicaSets::new(vec![members.collect()]));
         // The workbench has no timers, so a read never waits for stragglers.
         for input in [Input::Start, Input::Timeout] {
-            self.drive(&mut operation, input, here);
+            self.drive(&mut operation, input, ctx);
         }
         operation
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
-        let (Message::Request(round, request), Party::Node(me)) = (message, here.me) else {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
+        let (Message::Request(round, request), Party::Node(me)) = (message, ctx.me) else {
             return;
         };
         self.select_rules();
-        let (mut response, batch) = node.replica.serve::<_, Less>(&0, &node.rows, Gate::Open, &request);
+        let (mut response, batch) = node
+            .replica
+            .serve::<_, MutantRules>(&0, &node.rows, Gate::Open, &request);
         if !batch.is_empty() {
-            node.replica.commit::<_, Less>(&batch);
+            node.replica.commit::<_, MutantRules>(&batch);
             batch.items.into_iter().for_each(|(_, change)| node.rows.commit(change));
-            here.store();
+            ctx.store();
         }
         if let Response::Values(values) = &mut response {
             for value in values {
@@ -189,7 +191,7 @@ impl Protocol for Causal {
                     .filter(|_| request.needs_bytes(NodeId(me.into()), value.dot));
             }
         }
-        here.send(from, Message::Response(round, response));
+        ctx.send(from, Message::Response(round, response));
     }
 
     fn hear(
@@ -197,12 +199,12 @@ impl Protocol for Causal {
         client: &mut Self::Client,
         from: Party,
         message: Message,
-        here: &mut Here<'_, Message>,
+        ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
         let (Message::Response(round, response), Party::Node(node)) = (message, from) else {
             return None;
         };
-        self.drive(client, Input::Response(round, NodeId(node.into()), response), here)
+        self.drive(client, Input::Response(round, NodeId(node.into()), response), ctx)
     }
 
     /// The oldest value, which differs between replicas if one has kept a value that another has replaced.
@@ -264,18 +266,18 @@ pub(crate) fn last_writer_wins() -> Claim {
                    has read, and even a later write if that writer's clock is behind.",
         source: "the K2V protocol with timestamps instead of tokens",
         sizes: vec![
-            keeps(&LAST_WRITER_WINS, Converges, "W|W", CALM, 1_793),
+            keeps(&LAST_WRITER_WINS, Converges, "W|W", NO_CRASHES, 1_793),
             // A depth-first search finds this violation much sooner.
             Size {
                 search: Search::Exhaustive,
-                ..breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", CALM)
+                ..breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", NO_CRASHES)
             },
-            breaks(&LAST_WRITER_WINS, KEEPS_WRITES, "W;W;R", CALM),
+            breaks(&LAST_WRITER_WINS, KEEPS_WRITES, "W;W;R", NO_CRASHES),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "lww-accepts-older-write",
             "a replica discards a write that arrives after a newer one",
-            breaks(&FLAWED, Converges, "W|W", CALM),
+            breaks(&FLAWED, Converges, "W|W", NO_CRASHES),
         )],
     }
 }
@@ -291,13 +293,13 @@ pub(crate) fn k2v() -> Claim {
                    last-writer-wins.",
         source: "docs/design/k2v.md; its own claims are K1 to K6",
         sizes: vec![
-            keeps(&K2V, ReadAfterWrite, "W|R", CALM, 3_977),
-            keeps(&K2V, KEEPS_WRITES, "W;W;R", CALM, 2_028),
+            keeps(&K2V, ReadAfterWrite, "W|R", NO_CRASHES, 3_977),
+            keeps(&K2V, KEEPS_WRITES, "W;W;R", NO_CRASHES, 2_028),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "k2v-reads-minority",
             "a read needs the responses of a majority",
-            breaks(&FLAWED, KEEPS_WRITES, "W;R", CALM),
+            breaks(&FLAWED, KEEPS_WRITES, "W;R", NO_CRASHES),
         )],
     }
 }

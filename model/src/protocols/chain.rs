@@ -1,27 +1,27 @@
 //! Chain replication.
 //!
 //! *van Renesse, Schneider: Chain Replication for Supporting High Throughput and Availability, OSDI 2004, section 3.*
-//! The nodes form a chain. Updates enter at the head, which gives them their order, and go down the chain; the tail
-//! answers, for what it has everybody has. Reads are answered by the tail from its own state. A node keeps what it passed
-//! on until an acknowledgement comes back up the chain (`Sent` in the paper).
+//! The nodes form a chain. The head orders updates and sends them down the chain. The tail responds to the client,
+//! because an update that has reached the tail is on every node. The tail also serves reads from its own state. A node
+//! keeps the updates that it has forwarded until an acknowledgement comes back up the chain (`Sent` in the paper).
 //!
-//! A configuration service, the paper's master, takes failed nodes out: the next node becomes head, the one
-//! before becomes tail and answers what it has, and in the middle a node sends its new successor again what was not yet
-//! acknowledged. Failures must be detected rightly, and links keep order, as the paper assumes: an old tail that lives
-//! goes on to answer reads.
+//! A configuration service, the paper's master, removes failed nodes. If the head fails, its successor becomes the
+//! head. If the tail fails, its predecessor becomes the tail and responds to its pending updates. If a middle node
+//! fails, its predecessor resends the unacknowledged updates to the new successor. As in the paper, links must preserve
+//! order and failure detection must be accurate: a tail that is removed while it is alive continues to serve reads.
 //!
-//! The service also adds nodes, at the end ("Extending a Chain" in the paper). A new one first asks the one before it for
-//! the history. That one is still the tail meanwhile, and passes on what comes after. Once the history is there it hands
-//! over: it stops, and the new tail begins when it hears so.
+//! The service also adds nodes at the end ("Extending a Chain" in the paper). A new node first fetches the history from
+//! its predecessor, which remains the tail in the meantime and forwards later updates. Once the new node has the
+//! history, the predecessor stops acting as the tail, and then notifies the new node to take over.
 
 use super::log::{Log, Record};
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Converges, Linearizable, ReadAfterWrite};
-use crate::workbench::trial::{FAILOVER, JOINED, JOINED_FAILOVER, JOINED_FAILOVERS, MISJUDGED, TWO_FAILOVERS};
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, JOINED_FAILOVERS, TWO_FAILOVERS};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,104 +32,104 @@ pub struct Chain {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Flaw {
     None,
-    HeadAnswers,
+    HeadResponds,
     InFlightIsDropped,
     HeadStartsAfresh,
     NewTailServesAtOnce,
     OldTailStays,
 }
 
-/// Sound.
+/// The protocol with all its guards.
 pub const CHAIN: Chain = Chain { flaw: Flaw::None };
 
-/// A node.
+/// A node's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
-    /// What it has.
+    /// The updates that the node has applied.
     pub log: Log,
-    /// The tail has so much of it.
+    /// The number of updates that the tail is known to have.
     pub acknowledged: usize,
-    /// Who joins.
+    /// The node's role in a join that is in progress.
     pub joins: Joins,
 }
 
-/// Who joins the chain and gets the history, as far as a node is concerned.
+/// Which node is joining the chain and fetching the history, from the perspective of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Joins {
-    /// Nobody: the last member is the tail.
+    /// No node is joining, so the last member is the tail.
     #[default]
     Nobody,
-    /// This node: the one before it is the tail.
+    /// This node is joining, so its predecessor is the tail.
     This,
-    /// The next one: this node is the tail.
+    /// The successor is joining, so this node is the tail.
     Next,
 }
 
 impl Node {
     /// The tail, as far as the node knows.
-    pub fn tail<M>(&self, here: &Here<'_, M>) -> Option<Party> {
+    pub fn tail<M>(&self, ctx: &Context<'_, M>) -> Option<Party> {
         match self.joins {
-            Joins::Nobody => Some(Party::Node(here.config.tail())),
-            Joins::This => here.config.before(here.me),
-            Joins::Next => Some(here.me),
+            Joins::Nobody => Some(Party::Node(ctx.config.tail())),
+            Joins::This => ctx.config.before(ctx.me),
+            Joins::Next => Some(ctx.me),
         }
     }
 
-    /// Is it the tail?
-    pub fn is_tail<M>(&self, here: &Here<'_, M>) -> bool {
-        self.tail(here) == Some(here.me)
+    /// Whether this node acts as the tail.
+    pub fn is_tail<M>(&self, ctx: &Context<'_, M>) -> bool {
+        self.tail(ctx) == Some(ctx.me)
     }
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// From a client.
+    /// A request, from a client.
     Ask(Request),
-    /// Down the chain: an update and its place.
+    /// A log position and its update, on their way down the chain.
     Forward(usize, Record),
-    /// Up the chain: the tail has so much.
+    /// The length of the tail's log, on its way up the chain.
     Acknowledged(usize),
-    /// Up the chain, from a node that joins: what is the history?
+    /// A joining node's request for its predecessor's history.
     Fetch,
-    /// To it: this.
+    /// The history, for a joining node.
     History(Log),
-    /// To it, which has the history: be the tail.
+    /// The instruction to become the tail, for a joining node that has the history.
     TakeOver,
-    /// To a client.
+    /// The response to a request.
     Answer(Outcome),
 }
 
 impl Chain {
-    fn take(&self, node: &mut Node, record: Record, here: &mut Here<'_, Message>) {
+    fn apply(&self, node: &mut Node, record: Record, ctx: &mut Context<'_, Message>) {
         node.log.push(record);
-        here.store();
-        self.pass_on(node, node.log.len() - 1, here);
+        ctx.store();
+        self.forward(node, node.log.len() - 1, ctx);
     }
 
-    /// Passes on what has its place from `place` on, or answers where the chain ends.
-    fn pass_on(&self, node: &mut Node, place: usize, here: &mut Here<'_, Message>) {
+    /// Forwards the updates from position `place` to the successor. The tail also responds to their clients.
+    fn forward(&self, node: &mut Node, place: usize, ctx: &mut Context<'_, Message>) {
         for (place, record) in node.log.from(place) {
-            if let Some(next) = here.config.after(here.me) {
-                here.send(next, Message::Forward(place, record.clone()));
+            if let Some(next) = ctx.config.after(ctx.me) {
+                ctx.send(next, Message::Forward(place, record.clone()));
             }
-            if node.is_tail(here) || (self.flaw == Flaw::HeadAnswers && here.config.is_head(here.me)) {
-                here.send(Party::Client(record.op), Message::Answer(record.outcome.clone()));
+            if node.is_tail(ctx) || (self.flaw == Flaw::HeadResponds && ctx.config.is_head(ctx.me)) {
+                ctx.send(Party::Client(record.op), Message::Answer(record.outcome.clone()));
             }
         }
-        if node.is_tail(here) {
-            Self::acknowledge(node, node.log.len(), here);
+        if node.is_tail(ctx) {
+            Self::acknowledge(node, node.log.len(), ctx);
         }
     }
 
-    fn acknowledge(node: &mut Node, length: usize, here: &mut Here<'_, Message>) {
+    fn acknowledge(node: &mut Node, length: usize, ctx: &mut Context<'_, Message>) {
         node.acknowledged = node.acknowledged.max(length);
-        Self::send_up(Message::Acknowledged(length), here);
+        Self::send_up(Message::Acknowledged(length), ctx);
     }
 
-    fn send_up(message: Message, here: &mut Here<'_, Message>) {
-        if let Some(before) = here.config.before(here.me) {
-            here.send(before, message);
+    fn send_up(message: Message, ctx: &mut Context<'_, Message>) {
+        if let Some(before) = ctx.config.before(ctx.me) {
+            ctx.send(before, message);
         }
     }
 }
@@ -143,59 +143,59 @@ impl Protocol for Chain {
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        let config = here.config;
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        let config = ctx.config;
         let node = if request.is_read() {
             config.tail()
         } else {
             config.head()
         };
-        here.send(Party::Node(node), Message::Ask(request));
+        ctx.send(Party::Node(node), Message::Ask(request));
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Ask(request) if request.is_read() && node.is_tail(here) => {
-                here.send(from, Message::Answer(Outcome::Found(node.log.value())));
+            Message::Ask(request) if request.is_read() && node.is_tail(ctx) => {
+                ctx.send(from, Message::Answer(Outcome::Found(node.log.value())));
             }
-            Message::Ask(request) if !request.is_read() && here.config.is_head(here.me) => {
+            Message::Ask(request) if !request.is_read() && ctx.config.is_head(ctx.me) => {
                 node.log.append(request);
-                here.store();
-                self.pass_on(node, node.log.len() - 1, here);
+                ctx.store();
+                self.forward(node, node.log.len() - 1, ctx);
             }
-            Message::Forward(place, record) if Some(from) == here.config.before(here.me) => {
+            Message::Forward(place, record) if Some(from) == ctx.config.before(ctx.me) => {
                 if place == node.log.len() {
-                    self.take(node, record, here);
-                } else if node.is_tail(here) {
-                    Self::acknowledge(node, node.log.len(), here);
+                    self.apply(node, record, ctx);
+                } else if node.is_tail(ctx) {
+                    Self::acknowledge(node, node.log.len(), ctx);
                 }
             }
-            Message::Acknowledged(length) if Some(from) == here.config.after(here.me) => {
+            Message::Acknowledged(length) if Some(from) == ctx.config.after(ctx.me) => {
                 if node.joins != Joins::Next {
-                    return Self::acknowledge(node, length, here);
+                    return Self::acknowledge(node, length, ctx);
                 }
                 if self.flaw != Flaw::OldTailStays {
                     node.joins = Joins::Nobody;
                 }
-                here.send(from, Message::TakeOver);
+                ctx.send(from, Message::TakeOver);
             }
-            Message::Fetch if Some(from) == here.config.after(here.me) => {
+            Message::Fetch if Some(from) == ctx.config.after(ctx.me) => {
                 node.joins = Joins::Next;
-                here.send(from, Message::History(node.log.clone()));
-                self.pass_on(node, node.acknowledged, here);
+                ctx.send(from, Message::History(node.log.clone()));
+                self.forward(node, node.acknowledged, ctx);
             }
-            Message::History(log) if Some(from) == here.config.before(here.me) => {
+            Message::History(log) if Some(from) == ctx.config.before(ctx.me) => {
                 node.log = log;
-                here.store();
-                Self::acknowledge(node, node.log.len(), here);
+                ctx.store();
+                Self::acknowledge(node, node.log.len(), ctx);
             }
-            Message::TakeOver if Some(from) == here.config.before(here.me) => node.joins = Joins::Nobody,
+            Message::TakeOver if Some(from) == ctx.config.before(ctx.me) => node.joins = Joins::Nobody,
             Message::Ask(_) | Message::Forward(..) | Message::Acknowledged(_) | Message::Answer(_) => {}
             Message::Fetch | Message::History(_) | Message::TakeOver => {}
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::Answer(outcome) => Some(outcome),
             Message::Ask(_) | Message::Forward(..) | Message::Acknowledged(_) => None,
@@ -203,18 +203,18 @@ impl Protocol for Chain {
         }
     }
 
-    fn reconfigured(&self, node: &mut Node, old: &Config, here: &mut Here<'_, Message>) {
-        if self.flaw == Flaw::HeadStartsAfresh && here.config.is_head(here.me) && !old.is_head(here.me) {
+    fn reconfigured(&self, node: &mut Node, old: &Config, ctx: &mut Context<'_, Message>) {
+        if self.flaw == Flaw::HeadStartsAfresh && ctx.config.is_head(ctx.me) && !old.is_head(ctx.me) {
             *node = Node::default();
         }
-        if !old.has(here.me) && self.flaw != Flaw::NewTailServesAtOnce {
+        if !old.has(ctx.me) && self.flaw != Flaw::NewTailServesAtOnce {
             node.joins = Joins::This;
         }
-        if node.joins == Joins::This && old.before(here.me) != here.config.before(here.me) {
-            Self::send_up(Message::Fetch, here);
+        if node.joins == Joins::This && old.before(ctx.me) != ctx.config.before(ctx.me) {
+            Self::send_up(Message::Fetch, ctx);
         }
-        if old.after(here.me) != here.config.after(here.me) && self.flaw != Flaw::InFlightIsDropped {
-            self.pass_on(node, node.acknowledged, here);
+        if old.after(ctx.me) != ctx.config.after(ctx.me) && self.flaw != Flaw::InFlightIsDropped {
+            self.forward(node, node.acknowledged, ctx);
         }
     }
 
@@ -231,7 +231,7 @@ impl Protocol for Chain {
         }
     }
 
-    /// The paper's update propagation invariant: what a node has, every node before it has.
+    /// The paper's update propagation invariant: each node's log is a prefix of its predecessor's.
     fn invariant(&self, state: &State<Self>) -> bool {
         let members: Vec<_> = state.members().collect();
         members
@@ -242,19 +242,19 @@ impl Protocol for Chain {
 
 pub(crate) fn claim() -> Claim {
     const PROPAGATES: Guarantee = Guarantee::Invariant("updates propagate");
-    const HASTY: Chain = Chain {
-        flaw: Flaw::HeadAnswers,
+    const HEAD_RESPONDS: Chain = Chain {
+        flaw: Flaw::HeadResponds,
     };
-    const FORGETFUL: Chain = Chain {
+    const NO_RESEND: Chain = Chain {
         flaw: Flaw::InFlightIsDropped,
     };
-    const FRESH: Chain = Chain {
+    const HEAD_RESETS: Chain = Chain {
         flaw: Flaw::HeadStartsAfresh,
     };
-    const BLANK: Chain = Chain {
+    const EMPTY_TAIL_SERVES: Chain = Chain {
         flaw: Flaw::NewTailServesAtOnce,
     };
-    const LINGERING: Chain = Chain {
+    const OLD_TAIL_STAYS: Chain = Chain {
         flaw: Flaw::OldTailStays,
     };
     Claim {
@@ -271,33 +271,33 @@ pub(crate) fn claim() -> Claim {
             keeps(&CHAIN, Linearizable, "W|RR", JOINED_FAILOVERS, 86_916),
             keeps(&CHAIN, PROPAGATES, "W|W", JOINED_FAILOVERS, 92_740),
             keeps(&CHAIN, Converges, "W|W", JOINED_FAILOVER, 43_713),
-            breaks(&CHAIN, ReadAfterWrite, "W|R", MISJUDGED),
+            breaks(&CHAIN, ReadAfterWrite, "W|R", FALSE_SUSPICION),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "chain-head-answers",
                 "an update is acknowledged only when the tail has it",
-                breaks(&HASTY, Linearizable, "W|R", FAILOVER),
+                breaks(&HEAD_RESPONDS, Linearizable, "W|R", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "chain-in-flight-dropped",
                 "a node with a new successor resends unacknowledged updates",
-                breaks(&FORGETFUL, Converges, "W", FAILOVER),
+                breaks(&NO_RESEND, Converges, "W", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "chain-head-starts-afresh",
                 "a new head continues from its current state",
-                breaks(&FRESH, PROPAGATES, "W", FAILOVER),
+                breaks(&HEAD_RESETS, PROPAGATES, "W", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "chain-new-tail-serves-at-once",
                 "a new tail has the history before it responds",
-                breaks(&BLANK, Linearizable, "W|R", JOINED),
+                breaks(&EMPTY_TAIL_SERVES, Linearizable, "W|R", JOINED),
             ),
-            lacks(
+            mutant(
                 "chain-old-tail-stays",
                 "the old tail stops before a new one starts",
-                breaks(&LINGERING, Linearizable, "W|R", JOINED),
+                breaks(&OLD_TAIL_STAYS, Linearizable, "W|R", JOINED),
             ),
         ],
     }

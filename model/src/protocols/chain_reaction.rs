@@ -19,14 +19,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{breaks, keeps, lacks, large, on};
+use super::{breaks, keeps, large, mutant, on};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Script;
 use crate::operations::value::{Key, OpIndex};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, MonotonicReads, ReadAfterWrite};
-use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request, State, causality};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State, causality};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -149,58 +149,58 @@ impl ChainReaction {
     }
 
     /// Applies a write at the head. A local write gets its version here, and is sent to the other data centre.
-    fn admit(&self, node: &mut Node, write: Write, here: &mut Here<'_, Message>) {
-        let site = self.site(here.me);
+    fn admit(&self, node: &mut Node, write: Write, ctx: &mut Context<'_, Message>) {
+        let site = self.site(ctx.me);
         let version = write.remote.unwrap_or(Version {
             number: node.versions.get(&write.key).map_or(0, |current| current.number) + 1,
             site,
             op: write.op,
         });
-        self.apply(node, write.key, version, here);
-        let other = self.chain(1 - site, write.key, here.config);
+        self.apply(node, write.key, version, ctx);
+        let other = self.chain(1 - site, write.key, ctx.config);
         if let (None, Some(head)) = (write.remote, other.members.first()) {
             let remote = Some(version);
-            here.send(Party::Node(*head), Message::Put(Write { remote, ..write }));
+            ctx.send(Party::Node(*head), Message::Put(Write { remote, ..write }));
         }
     }
 
     /// Stores a version and forwards it. A version that loses is forwarded too, because other writes may depend on it.
-    fn apply(&self, node: &mut Node, key: Key, version: Version, here: &mut Here<'_, Message>) {
+    fn apply(&self, node: &mut Node, key: Key, version: Version, ctx: &mut Context<'_, Message>) {
         let current = node.versions.entry(key).or_insert(version);
         if version > *current || self.flaw == Flaw::LastArrivalWins {
             *current = version;
         }
-        here.store();
-        let (site, write) = (self.site(here.me), version.op);
-        let chain = self.chain(site, key, here.config);
+        ctx.store();
+        let (site, write) = (self.site(ctx.me), version.op);
+        let chain = self.chain(site, key, ctx.config);
         let length = self.eager.min(chain.members.len());
         let responder = if self.flaw == Flaw::HeadAcknowledges { 1 } else { length };
-        if version.site == site && position(&chain, here.me) == responder {
-            here.send(Party::Client(write), Message::Written(key, Prefix { write, length }));
+        if version.site == site && position(&chain, ctx.me) == responder {
+            ctx.send(Party::Client(write), Message::Written(key, Prefix { write, length }));
         }
-        match chain.after(here.me) {
-            Some(next) => here.send(next, Message::Forward(key, version)),
-            None => self.stabilise(node, key, write, here),
+        match chain.after(ctx.me) {
+            Some(next) => ctx.send(next, Message::Forward(key, version)),
+            None => self.stabilise(node, key, write, ctx),
         }
         if self.flaw == Flaw::StableBeforeTail {
             node.stable.insert(write);
         }
     }
 
-    fn stabilise(&self, node: &mut Node, key: Key, write: OpIndex, here: &mut Here<'_, Message>) {
+    fn stabilise(&self, node: &mut Node, key: Key, write: OpIndex, ctx: &mut Context<'_, Message>) {
         node.stable.insert(write);
-        if let Some(previous) = self.chain(self.site(here.me), key, here.config).before(here.me) {
-            here.send(previous, Message::Stable(key, write));
+        if let Some(previous) = self.chain(self.site(ctx.me), key, ctx.config).before(ctx.me) {
+            ctx.send(previous, Message::Stable(key, write));
         }
     }
 
-    fn read(&self, node: &Node, key: Key, here: &Here<'_, Message>) -> Option<Prefix> {
+    fn read(&self, node: &Node, key: Key, ctx: &Context<'_, Message>) -> Option<Prefix> {
         let write = node.versions.get(&key)?.op;
-        let chain = self.chain(self.site(here.me), key, here.config);
+        let chain = self.chain(self.site(ctx.me), key, ctx.config);
         let length = if node.stable.contains(&write) {
             chain.members.len()
         } else {
-            position(&chain, here.me)
+            position(&chain, ctx.me)
         };
         Some(Prefix { write, length })
     }
@@ -225,23 +225,23 @@ impl Protocol for ChainReaction {
     const CONDITIONS: Conditions = Conditions::NotOffered;
     const SESSIONS: bool = true;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) -> Session {
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Session {
         let session = Session {
-            site: self.site(Party::Node(here.nearest)),
+            site: self.site(Party::Node(ctx.nearest)),
             ..Session::default()
         };
-        self.resume(session, request, here)
+        self.resume(session, request, ctx)
     }
 
-    fn resume(&self, session: Session, request: Request, here: &mut Here<'_, Message>) -> Session {
-        let key = here.key;
-        let mut chain = self.chain(session.site, key, here.config);
+    fn resume(&self, session: Session, request: Request, ctx: &mut Context<'_, Message>) -> Session {
+        let key = ctx.key;
+        let mut chain = self.chain(session.site, key, ctx.config);
         if request.is_read() {
             if let Some(prefix) = session.prefixes.get(&key).filter(|_| self.flaw != Flaw::ReadsAnywhere) {
                 chain.members.truncate(prefix.length);
             }
-            let nearest = Some(Party::Node(here.nearest)).filter(|node| chain.has(*node));
-            here.send(nearest.unwrap_or(Party::Node(chain.head())), Message::Get(key));
+            let nearest = Some(Party::Node(ctx.nearest)).filter(|node| chain.has(*node));
+            ctx.send(nearest.unwrap_or(Party::Node(chain.head())), Message::Get(key));
         } else {
             let write = Write {
                 op: request.op,
@@ -249,26 +249,26 @@ impl Protocol for ChainReaction {
                 dependencies: session.dependencies.clone(),
                 remote: None,
             };
-            here.send(Party::Node(chain.head()), Message::Put(write));
+            ctx.send(Party::Node(chain.head()), Message::Put(write));
         }
         session
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Get(key) => here.send(from, Message::Found(key, self.read(node, key, here))),
+            Message::Get(key) => ctx.send(from, Message::Found(key, self.read(node, key, ctx))),
             Message::Put(write) => node.waiting.push(write),
-            Message::Forward(key, version) => self.apply(node, key, version, here),
-            Message::Stable(key, write) => self.stabilise(node, key, write, here),
+            Message::Forward(key, version) => self.apply(node, key, version, ctx),
+            Message::Stable(key, write) => self.stabilise(node, key, write, ctx),
             Message::Found(..) | Message::Written(..) => {}
         }
         while let Some(ready) = node.waiting.iter().position(|write| self.is_ready(node, write)) {
             let write = node.waiting.remove(ready);
-            self.admit(node, write, here);
+            self.admit(node, write, ctx);
         }
     }
 
-    fn hear(&self, session: &mut Session, _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, session: &mut Session, _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::Found(_, None) => Some(Outcome::Found(None)),
             Message::Found(key, Some(mut prefix)) => {
@@ -336,47 +336,57 @@ pub(crate) fn local() -> Claim {
                    reached their tails. A read may miss another client's acknowledged write.",
         source: SOURCE,
         sizes: vec![
-            keeps(sound, CAUSAL, TWO_KEYS, CALM, 1_034),
-            keeps(sound, CAUSAL, "W;R|W;RR", CALM, 3_856),
-            keeps(sound, CONVERGES, "W;W@1|W@1;W", CALM, 6_689),
-            large(keeps(sound, CAUSAL, THREE_CLIENTS, CALM, 29_593)),
-            breaks(sound, ReadAfterWrite, "W|R", CALM),
-            breaks(sound, MonotonicReads, "W|R|R", CALM),
+            keeps(sound, CAUSAL, TWO_KEYS, NO_CRASHES, 1_034),
+            keeps(sound, CAUSAL, "W;R|W;RR", NO_CRASHES, 3_856),
+            keeps(sound, CONVERGES, "W;W@1|W@1;W", NO_CRASHES, 6_689),
+            large(keeps(sound, CAUSAL, THREE_CLIENTS, NO_CRASHES, 29_593)),
+            breaks(sound, ReadAfterWrite, "W|R", NO_CRASHES),
+            breaks(sound, MonotonicReads, "W|R|R", NO_CRASHES),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "chainreaction-reads-anywhere",
                 "a client reads only from the prefix that holds the version it has seen",
-                breaks(flawed!(CHAIN_REACTION, ReadsAnywhere), CAUSAL, "W;R", CALM),
+                breaks(flawed!(CHAIN_REACTION, ReadsAnywhere), CAUSAL, "W;R", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "chainreaction-prefix-never-shrinks",
                 "a newer version resets the prefix to the node that returned it",
-                breaks(flawed!(CHAIN_REACTION, PrefixNeverShrinks), CAUSAL, "W;W|RRR", CALM),
+                breaks(
+                    flawed!(CHAIN_REACTION, PrefixNeverShrinks),
+                    CAUSAL,
+                    "W;W|RRR",
+                    NO_CRASHES,
+                ),
             ),
-            lacks(
+            mutant(
                 "chainreaction-head-acknowledges",
                 "a write is acknowledged only when k nodes have it",
-                breaks(flawed!(CHAIN_REACTION, HeadAcknowledges), CAUSAL, "W;R", CALM),
+                breaks(flawed!(CHAIN_REACTION, HeadAcknowledges), CAUSAL, "W;R", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "chainreaction-stable-before-tail",
                 "a version is stable only when the tail has it",
-                breaks(flawed!(CHAIN_REACTION, StableBeforeTail), CAUSAL, "W|RR", CALM),
+                breaks(flawed!(CHAIN_REACTION, StableBeforeTail), CAUSAL, "W|RR", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "chainreaction-write-does-not-wait",
                 "a write waits until its dependencies are stable",
-                breaks(flawed!(CHAIN_REACTION, LocalWriteDoesNotWait), CAUSAL, TWO_KEYS, CALM),
+                breaks(
+                    flawed!(CHAIN_REACTION, LocalWriteDoesNotWait),
+                    CAUSAL,
+                    TWO_KEYS,
+                    NO_CRASHES,
+                ),
             ),
-            lacks(
+            mutant(
                 "chainreaction-reads-are-not-dependencies",
                 "a write depends on the versions that its client has read",
                 breaks(
                     flawed!(CHAIN_REACTION, ReadsAreNotDependencies),
                     CAUSAL,
                     THREE_CLIENTS,
-                    CALM,
+                    NO_CRASHES,
                 ),
             ),
         ],
@@ -393,29 +403,34 @@ pub(crate) fn geo_replicated() -> Claim {
                    waits until its dependencies are stable locally.",
         source: SOURCE,
         sizes: vec![
-            on(FOUR, keeps(sound, CAUSAL, TWO_KEYS, CALM, 8_344)),
-            on(FOUR, keeps(sound, CONVERGES, "W|W", CALM, 2_983)),
-            large(on(FOUR, keeps(sound, CAUSAL, "W;R|W;RR", CALM, 55_925))),
-            large(on(FOUR, keeps(sound, CONVERGES, "W;W@1|W@1", CALM, 27_869))),
-            large(on(SIX, keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, CALM, 51_800))),
-            on(FOUR, breaks(sound, ReadAfterWrite, "W|R", CALM)),
-            on(FOUR, breaks(sound, MonotonicReads, "W|R|R", CALM)),
+            on(FOUR, keeps(sound, CAUSAL, TWO_KEYS, NO_CRASHES, 8_344)),
+            on(FOUR, keeps(sound, CONVERGES, "W|W", NO_CRASHES, 2_983)),
+            large(on(FOUR, keeps(sound, CAUSAL, "W;R|W;RR", NO_CRASHES, 55_925))),
+            large(on(FOUR, keeps(sound, CONVERGES, "W;W@1|W@1", NO_CRASHES, 27_869))),
+            large(on(SIX, keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, NO_CRASHES, 51_800))),
+            on(FOUR, breaks(sound, ReadAfterWrite, "W|R", NO_CRASHES)),
+            on(FOUR, breaks(sound, MonotonicReads, "W|R|R", NO_CRASHES)),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "chainreaction-remote-write-does-not-wait",
                 "a write from the other data centre waits until its dependencies are stable locally",
                 on(
                     FOUR,
-                    breaks(flawed!(SHORT_CHAINS, RemoteWriteDoesNotWait), CAUSAL, TWO_KEYS, CALM),
+                    breaks(
+                        flawed!(SHORT_CHAINS, RemoteWriteDoesNotWait),
+                        CAUSAL,
+                        TWO_KEYS,
+                        NO_CRASHES,
+                    ),
                 ),
             ),
-            lacks(
+            mutant(
                 "chainreaction-last-arrival-wins",
                 "both data centres resolve concurrent writes in the same way",
                 on(
                     FOUR,
-                    breaks(flawed!(SHORT_CHAINS, LastArrivalWins), CONVERGES, "W|W", CALM),
+                    breaks(flawed!(SHORT_CHAINS, LastArrivalWins), CONVERGES, "W|W", NO_CRASHES),
                 ),
             ),
         ],

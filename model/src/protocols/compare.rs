@@ -1,24 +1,24 @@
-//! All protocols side by side: what was checked of them, and what was measured.
+//! Tables that compare the checked guarantees and the measured costs of all protocols.
 
 use std::io::{self, Write};
 
 use super::claims;
-use crate::parts::{Claim, Particulars, Size};
+use crate::parts::{Claim, Size, WorldConfig};
 use crate::workbench::guarantee::Guarantee;
-use crate::workbench::measure::sheet::{Costs, HEADER_BYTES, Sheet, Survival, VALUE_BYTES};
+use crate::workbench::measure::sheet::{Availability, Costs, HEADER_BYTES, Sheet, VALUE_BYTES};
 use crate::workbench::measure::zones::Zones;
 use crate::workbench::trial::{Trial, Verdict};
 use crate::workbench::world::Suspicion;
 use crate::workbench::{Links, Membership};
 
-/// Prints the tables, as Markdown; how long operations take is told of these zones.
+/// Prints the tables as Markdown, with the latencies in these zones.
 pub fn compare(out: &mut impl Write, zones: &Zones) -> io::Result<()> {
     let rows: Vec<Row> = claims().into_iter().map(|claim| Row::of(claim, zones)).collect();
-    premises(out, &rows)?;
+    assumptions(out, &rows)?;
     guarantees(out, &rows)?;
     costs(out, &rows)?;
     latencies(out, &rows, zones)?;
-    survival(out, &rows)
+    availability(out, &rows)
 }
 
 struct Row {
@@ -38,10 +38,10 @@ impl Row {
         }
     }
 
-    /// The guarantees of that verdict among the trials that are meant.
-    fn named(&self, verdict: Verdict, meant: impl Fn(&Trial) -> bool) -> Vec<&'static str> {
+    /// The names of the guarantees that have this verdict in the selected trials.
+    fn guarantee_names(&self, verdict: Verdict, is_selected: impl Fn(&Trial) -> bool) -> Vec<&'static str> {
         let trials = self.trials.iter();
-        let trials = trials.filter(|trial| trial.verdict == verdict && meant(trial));
+        let trials = trials.filter(|trial| trial.verdict == verdict && is_selected(trial));
         let mut guarantees: Vec<Guarantee> = trials.map(|trial| trial.guarantee).collect();
         guarantees.sort();
         guarantees.dedup();
@@ -51,34 +51,34 @@ impl Row {
 
 fn trial(size: &Size) -> Option<Trial> {
     match size.particulars {
-        Particulars::Bench(trial) => Some(trial),
-        Particulars::Rows(_)
-        | Particulars::Blocks(_)
-        | Particulars::Events
-        | Particulars::Usage(_)
-        | Particulars::Date
-        | Particulars::Keys
-        | Particulars::Lifecycle
-        | Particulars::OlderPeer
-        | Particulars::SoleReplica
-        | Particulars::StaleCopy
-        | Particulars::Annotations
-        | Particulars::DerivedRow
-        | Particulars::Attempts
-        | Particulars::ItemIndex
-        | Particulars::Shards(_)
-        | Particulars::Recovery(_)
-        | Particulars::Versions(_)
-        | Particulars::Causal(_) => None,
+        WorldConfig::Bench(trial) => Some(trial),
+        WorldConfig::Rows(_)
+        | WorldConfig::Blocks(_)
+        | WorldConfig::Events
+        | WorldConfig::Usage(_)
+        | WorldConfig::Date
+        | WorldConfig::Keys
+        | WorldConfig::Lifecycle
+        | WorldConfig::OlderPeer
+        | WorldConfig::SoleReplica
+        | WorldConfig::StaleCopy
+        | WorldConfig::Annotations
+        | WorldConfig::DerivedRow
+        | WorldConfig::Attempts
+        | WorldConfig::ItemIndex
+        | WorldConfig::Shards(_)
+        | WorldConfig::Recovery(_)
+        | WorldConfig::Versions(_)
+        | WorldConfig::Causal(_) => None,
     }
 }
 
-/// Does a node join in it?
+/// Whether a node joins during the trial.
 fn joins(trial: &Trial) -> bool {
     trial.harm.newcomers > 0
 }
 
-fn premises(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
+fn assumptions(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     head(out, "", &["protocol", "source", "message order", "members"])?;
     for row in rows {
         let links = match row.sheet.links {
@@ -107,28 +107,37 @@ fn guarantees(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     ];
     head(out, "Guarantees", &titles)?;
     for row in rows {
-        let calm = |trial: &Trial| trial.harm.removals == 0 && !joins(trial);
+        let no_removals = |trial: &Trial| trial.harm.removals == 0 && !joins(trial);
         let removes = |trial: &Trial, suspicion| trial.harm.removals > 0 && trial.harm.suspicion == suspicion;
-        let right = |trial: &Trial| removes(trial, Suspicion::Right) && !joins(trial);
-        let wrong = |trial: &Trial| removes(trial, Suspicion::Wrong) && !joins(trial);
-        // Where nodes may be removed, it may also happen that none is.
-        let anywhere = row.named(Verdict::Kept, |_| true);
+        let accurate = |trial: &Trial| removes(trial, Suspicion::Right) && !joins(trial);
+        let inaccurate = |trial: &Trial| removes(trial, Suspicion::Wrong) && !joins(trial);
+        // A trial that allows removals also covers the executions without any.
+        let anywhere = row.guarantee_names(Verdict::Kept, |_| true);
         let cells = [
-            (anywhere, row.named(Verdict::Broken, calm)),
-            (row.named(Verdict::Kept, right), row.named(Verdict::Broken, right)),
-            (row.named(Verdict::Kept, wrong), row.named(Verdict::Broken, wrong)),
-            (row.named(Verdict::Kept, joins), row.named(Verdict::Broken, joins)),
+            (anywhere, row.guarantee_names(Verdict::Broken, no_removals)),
+            (
+                row.guarantee_names(Verdict::Kept, accurate),
+                row.guarantee_names(Verdict::Broken, accurate),
+            ),
+            (
+                row.guarantee_names(Verdict::Kept, inaccurate),
+                row.guarantee_names(Verdict::Broken, inaccurate),
+            ),
+            (
+                row.guarantee_names(Verdict::Kept, joins),
+                row.guarantee_names(Verdict::Broken, joins),
+            ),
         ];
         line(
             out,
             row.claim.name,
-            &cells.map(|(kept, broken)| promised(&kept, &broken)),
+            &cells.map(|(kept, broken)| guarantee_cell(&kept, &broken)),
         )?;
     }
     Ok(())
 }
 
-fn promised(kept: &[&str], broken: &[&str]) -> String {
+fn guarantee_cell(kept: &[&str], broken: &[&str]) -> String {
     let kept = kept.iter().map(|name| (*name).to_owned());
     let all: Vec<String> = kept
         .chain(broken.iter().map(|name| format!("**not** {name}")))
@@ -141,7 +150,7 @@ fn promised(kept: &[&str], broken: &[&str]) -> String {
 }
 
 fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
-    let of_one = [
+    let per_operation = [
         "round trips",
         "durable writes",
         "messages",
@@ -150,8 +159,8 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     ];
     let titles = [
         &["protocol"],
-        &of_one[..],
-        &of_one[..],
+        &per_operation[..],
+        &per_operation[..],
         &["conditional write: round trips"],
     ]
     .concat();
@@ -162,7 +171,7 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
                 costs.round_trips().to_string(),
                 costs.alike.durable.to_string(),
                 costs.alike.messages.to_string(),
-                grouped(costs.bytes() as usize),
+                group_thousands(costs.bytes() as usize),
                 costs.alike.most_from_one.to_string(),
             ]
         };
@@ -179,10 +188,10 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
 
 fn latencies(out: &mut impl Write, rows: &[Row], zones: &Zones) -> io::Result<()> {
     let mut titles = vec!["protocol".to_owned()];
-    for mut deed in ["write from", "read from"] {
+    for mut label in ["write from", "read from"] {
         for name in zones.names() {
-            titles.push(format!("{deed} {name}"));
-            deed = "from";
+            titles.push(format!("{label} {name}"));
+            label = "from";
         }
     }
     let titles: Vec<&str> = titles.iter().map(String::as_str).collect();
@@ -203,16 +212,16 @@ fn latencies(out: &mut impl Write, rows: &[Row], zones: &Zones) -> io::Result<()
 
 fn round_trips(zones: &Zones) -> Vec<String> {
     let names = zones.names();
-    let took = |from: usize, to: usize| milliseconds(zones.round_trip_us(from, to));
+    let round_trip_ms = |from: usize, to: usize| milliseconds(zones.round_trip_us(from, to));
     let between = (0..names.len()).flat_map(|from| (from + 1..names.len()).map(move |to| (from, to)));
     let mut all: Vec<String> = between
-        .map(|(from, to)| format!("{} from {} to {}", took(from, to), names[from], names[to]))
+        .map(|(from, to)| format!("{} from {} to {}", round_trip_ms(from, to), names[from], names[to]))
         .collect();
-    let mut within: Vec<String> = (0..names.len()).map(|zone| took(zone, zone)).collect();
+    let mut within: Vec<String> = (0..names.len()).map(|zone| round_trip_ms(zone, zone)).collect();
     within.dedup();
     match within.as_slice() {
         [alike] => all.push(format!("{alike} within a zone")),
-        _ => all.extend((0..names.len()).map(|zone| format!("{} within {}", took(zone, zone), names[zone]))),
+        _ => all.extend((0..names.len()).map(|zone| format!("{} within {}", round_trip_ms(zone, zone), names[zone]))),
     }
     all
 }
@@ -221,7 +230,7 @@ fn milliseconds(us: u64) -> String {
     format!("{:.1}", us as f64 / 1000.0)
 }
 
-fn survival(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
+fn availability(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     let titles = [
         "protocol",
         "1 dead: writes",
@@ -237,10 +246,10 @@ fn survival(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         &titles,
     )?;
     for row in rows {
-        let cells = |survival: &Survival| {
-            let of = |count: usize| format!("{count} of {}", survival.choices);
-            let removed = survival.removed.map_or("–".to_owned(), of);
-            [of(survival.writes), of(survival.reads), removed]
+        let cells = |availability: &Availability| {
+            let of = |count: usize| format!("{count} of {}", availability.choices);
+            let removed = availability.removed.map_or("–".to_owned(), of);
+            [of(availability.writes), of(availability.reads), removed]
         };
         let both: Vec<String> = row.sheet.survives.iter().flat_map(cells).collect();
         line(out, row.claim.name, &both)?;
@@ -248,11 +257,11 @@ fn survival(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     Ok(())
 }
 
-/// A number with a comma before each three digits.
-fn grouped(number: usize) -> String {
+/// Formats a number with commas as thousands separators.
+fn group_thousands(number: usize) -> String {
     match number {
         0..1000 => number.to_string(),
-        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+        _ => format!("{},{:03}", group_thousands(number / 1000), number % 1000),
     }
 }
 

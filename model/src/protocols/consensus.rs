@@ -1,22 +1,23 @@
 //! One consensus instance for each key, without a log.
 //!
 //! *Rystsov: CASPaxos: Replicated State Machines without logs, arXiv:1802.07000, 2018, section 2; Lamport: Paxos Made
-//! Simple, 2001, section 2.* Any client proposes. It has a majority promise a ballot and learns what they accepted under
-//! the highest one; it applies its change to that, and has a majority accept the result under its ballot. Reads are
-//! changes that change nothing. Infinit keeps its mutable blocks in single-decree Paxos of this kind.
+//! Simple, 2001, section 2.* Any client can propose. It obtains promises for its ballot from a majority, and selects
+//! the value that they accepted under the highest ballot. It applies its change to that value, and has a majority
+//! accept the result under its own ballot. A read is the identity change. Infinit stores its mutable blocks with
+//! single-decree Paxos of this kind.
 //!
-//! A proposer that is refused tries again under a higher ballot. One that has proposed already does not, unless it reads:
-//! its first proposal may have been accepted and replaced, and the paper leaves such retries to the client.
+//! A rejected proposer retries under a higher ballot. A writer that has already proposed a value does not retry,
+//! because its proposal may have been accepted and then replaced. The paper leaves such retries to the client.
 
 use std::fmt::{self, Debug, Formatter};
 
-use super::{breaks, keeps, lacks, large};
+use super::{breaks, keeps, large, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
-use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Here, Links, Membership, Nodes, Party, Protocol, Request};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,17 +29,17 @@ pub struct Consensus {
 enum Flaw {
     None,
     AcceptIgnoresPromise,
-    PromiseTellsNothing,
+    PromiseOmitsValue,
     ReadsProposeNothing,
 }
 
-/// Sound.
+/// The protocol with all its guards.
 pub(super) const CASPAXOS: Consensus = Consensus { flaw: Flaw::None };
 
-/// Ballots that one operation may use up.
+/// The maximum number of ballots that one operation uses.
 const BALLOTS_MAX: u8 = 2;
 
-/// A number, and the operation to break ties; no operation uses one twice.
+/// A proposal number, with the operation to break ties. No operation uses a ballot twice.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
     number: u8,
@@ -51,7 +52,7 @@ impl Debug for Ballot {
     }
 }
 
-/// What was accepted, and when.
+/// A value and the ballot under which it was accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Accepted {
     ballot: Ballot,
@@ -65,22 +66,22 @@ pub struct Node {
     accepted: Accepted,
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// Promise to refuse everything below this ballot.
+    /// A request for a promise to reject all lower ballots.
     Prepare(Ballot),
-    /// It is promised; this is what was accepted.
+    /// The promise for a ballot, with the acceptor's latest accepted value.
     Promise(Ballot, Accepted),
-    /// Accept this.
+    /// A request to accept a value.
     Accept(Accepted),
-    /// It is accepted.
+    /// The confirmation that the value of this ballot was accepted.
     Done(Ballot),
-    /// To either: refused, for a newer ballot was promised.
+    /// The rejection of a prepare or an accept: the rejected ballot, and the ballot that the acceptor has promised.
     Refused(Ballot, Ballot),
 }
 
-/// A proposer. It remembers who agreed, and the newest of what was accepted before.
+/// A proposer's state, including the acceptors that agreed in this phase and the newest value that they reported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Proposer {
     request: Request,
@@ -92,17 +93,17 @@ pub struct Proposer {
 }
 
 impl Consensus {
-    fn prepare(proposer: &mut Proposer, above: u8, here: &mut Here<'_, Message>) {
+    fn prepare(proposer: &mut Proposer, above: u8, ctx: &mut Context<'_, Message>) {
         let (number, op) = (above + 1, proposer.request.op);
         proposer.ballot = Ballot { number, op };
         proposer.ballots += 1;
         proposer.agreed = Nodes::default();
         proposer.newest = Accepted::default();
         proposer.proposed = None;
-        here.send_all(&Message::Prepare(proposer.ballot));
+        ctx.send_all(&Message::Prepare(proposer.ballot));
     }
 
-    fn propose(&self, proposer: &mut Proposer, here: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn propose(&self, proposer: &mut Proposer, ctx: &mut Context<'_, Message>) -> Option<Outcome> {
         let (value, outcome) = proposer.request.apply(proposer.newest.value);
         if proposer.request.is_read() && self.flaw == Flaw::ReadsProposeNothing {
             return Some(outcome);
@@ -110,16 +111,16 @@ impl Consensus {
         let ballot = proposer.ballot;
         proposer.agreed = Nodes::default();
         proposer.proposed = Some(outcome);
-        here.send_all(&Message::Accept(Accepted { ballot, value }));
+        ctx.send_all(&Message::Accept(Accepted { ballot, value }));
         None
     }
 
-    fn refused(proposer: &mut Proposer, newer: Ballot, here: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn on_rejection(proposer: &mut Proposer, newer: Ballot, ctx: &mut Context<'_, Message>) -> Option<Outcome> {
         let may_repeat = proposer.proposed.is_none() || proposer.request.is_read();
         if !may_repeat || proposer.ballots == BALLOTS_MAX {
             return Some(Outcome::Unknown);
         }
-        Self::prepare(proposer, newer.number, here);
+        Self::prepare(proposer, newer.number, ctx);
         None
     }
 }
@@ -133,7 +134,7 @@ impl Protocol for Consensus {
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) -> Proposer {
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Proposer {
         let mut proposer = Proposer {
             request,
             ballot: Ballot::default(),
@@ -142,30 +143,30 @@ impl Protocol for Consensus {
             newest: Accepted::default(),
             proposed: None,
         };
-        Self::prepare(&mut proposer, 0, here);
+        Self::prepare(&mut proposer, 0, ctx);
         proposer
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
             Message::Prepare(ballot) if ballot > node.promised => {
                 node.promised = ballot;
-                here.store();
-                let told = if self.flaw == Flaw::PromiseTellsNothing {
+                ctx.store();
+                let reported = if self.flaw == Flaw::PromiseOmitsValue {
                     Accepted::default()
                 } else {
                     node.accepted
                 };
-                here.send(from, Message::Promise(ballot, told));
+                ctx.send(from, Message::Promise(ballot, reported));
             }
             Message::Accept(new) if new.ballot >= node.promised || self.flaw == Flaw::AcceptIgnoresPromise => {
                 node.promised = new.ballot;
                 node.accepted = new;
-                here.store();
-                here.send(from, Message::Done(new.ballot));
+                ctx.store();
+                ctx.send(from, Message::Done(new.ballot));
             }
             Message::Prepare(ballot) | Message::Accept(Accepted { ballot, .. }) => {
-                here.send(from, Message::Refused(ballot, node.promised));
+                ctx.send(from, Message::Refused(ballot, node.promised));
             }
             Message::Promise(..) | Message::Done(_) | Message::Refused(..) => {}
         }
@@ -176,7 +177,7 @@ impl Protocol for Consensus {
         client: &mut Proposer,
         from: Party,
         message: Message,
-        here: &mut Here<'_, Message>,
+        ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
         match (&client.proposed, message) {
             (None, Message::Promise(ballot, accepted)) if ballot == client.ballot => {
@@ -184,7 +185,7 @@ impl Protocol for Consensus {
             }
             (Some(_), Message::Done(ballot)) if ballot == client.ballot => {}
             (_, Message::Refused(ballot, newer)) if ballot == client.ballot => {
-                return Self::refused(client, newer, here);
+                return Self::on_rejection(client, newer, ctx);
             }
             (
                 None | Some(_),
@@ -196,11 +197,11 @@ impl Protocol for Consensus {
             ) => return None,
         }
         client.agreed.add(from);
-        if client.agreed.count() < here.config.majority() {
+        if client.agreed.count() < ctx.config.majority() {
             return None;
         }
         match client.proposed.take() {
-            None => self.propose(client, here),
+            None => self.propose(client, ctx),
             outcome => outcome,
         }
     }
@@ -215,13 +216,13 @@ impl Protocol for Consensus {
 }
 
 pub(crate) fn claim() -> Claim {
-    const IGNORES: Consensus = Consensus {
+    const IGNORES_PROMISE: Consensus = Consensus {
         flaw: Flaw::AcceptIgnoresPromise,
     };
-    const SILENT: Consensus = Consensus {
-        flaw: Flaw::PromiseTellsNothing,
+    const EMPTY_PROMISE: Consensus = Consensus {
+        flaw: Flaw::PromiseOmitsValue,
     };
-    const BRIEF: Consensus = Consensus {
+    const READS_SKIP_ACCEPT: Consensus = Consensus {
         flaw: Flaw::ReadsProposeNothing,
     };
     Claim {
@@ -230,25 +231,25 @@ pub(crate) fn claim() -> Claim {
              writes.",
         source: "Rystsov 2018 (CASPaxos), section 2; used by Infinit",
         sizes: vec![
-            large(keeps(&CASPAXOS, Linearizable, "W|R", CALM, 371_294)),
-            keeps(&CASPAXOS, Linearizable, "INM|INM", CALM, 67_344),
-            large(keeps(&CASPAXOS, Linearizable, "W|RR", CALM, 4_682_073)),
+            large(keeps(&CASPAXOS, Linearizable, "W|R", NO_CRASHES, 371_294)),
+            keeps(&CASPAXOS, Linearizable, "INM|INM", NO_CRASHES, 67_344),
+            large(keeps(&CASPAXOS, Linearizable, "W|RR", NO_CRASHES, 4_682_073)),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "caspaxos-accept-ignores-promise",
                 "an acceptor rejects proposals below its promise",
-                breaks(&IGNORES, Linearizable, "INM|INM", CALM),
+                breaks(&IGNORES_PROMISE, Linearizable, "INM|INM", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "caspaxos-promise-tells-nothing",
                 "a promise reports the accepted value",
-                breaks(&SILENT, Linearizable, "INM|INM", CALM),
+                breaks(&EMPTY_PROMISE, Linearizable, "INM|INM", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "caspaxos-reads-propose-nothing",
                 "a read has its value accepted under its own ballot",
-                breaks(&BRIEF, Linearizable, "W|RR", CALM),
+                breaks(&READS_SKIP_ACCEPT, Linearizable, "W|RR", NO_CRASHES),
             ),
         ],
     }

@@ -1,20 +1,22 @@
 //! Chain replication with apportioned queries.
 //!
 //! *Terrace, Freedman: Object Storage on CRAQ: High-throughput chain replication for read-mostly workloads, USENIX ATC
-//! 2009, sections 2.3 and 2.4.* Updates go down a chain as before. Reads may go to any node: a version that the tail
-//! acknowledged is clean and is returned at once; above it the node has dirty ones, and asks the tail how much of them is
-//! committed. Consistency may be traded away (section 2.4): *eventual* reads return the newest version that the node
-//! knows, *bounded* ones not more than so many versions beyond the newest clean one.
+//! 2009, sections 2.3 and 2.4.* Updates travel down a chain as in [`super::chain`], but any node serves reads. A
+//! version is *clean* once the tail has acknowledged it, and *dirty* before that. A node whose newest version is clean
+//! returns it immediately. Otherwise, it queries the tail for the newest committed version.
+//!
+//! Section 2.4 adds two weaker modes. An *eventual* read returns the newest version that the node knows. A *bounded*
+//! read returns a version that is at most a fixed number of versions ahead of the newest clean one.
 
 use super::chain::{self, CHAIN, Joins};
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable, MonotonicReads, ReadAfterWrite, Sequential};
 use crate::workbench::show::words;
-use crate::workbench::trial::{CALM, FAILOVER, JOINED, JOINED_FAILOVER, MISJUDGED};
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, NO_CRASHES};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,7 +29,7 @@ pub struct Craq {
 enum Reads {
     Strong,
     Eventual,
-    /// Of versions beyond the newest clean one.
+    /// A read is at most this number of versions ahead of the newest clean one.
     Bounded(usize),
 }
 
@@ -37,7 +39,7 @@ enum Flaw {
     DirtyIsReturned,
     CleanIsReturned,
     BoundIsIgnored,
-    NewcomerAnswers,
+    JoiningNodeResponds,
     MissingIsReturned,
 }
 
@@ -47,14 +49,14 @@ const BOUNDED: Craq = Craq::new(Reads::Bounded(1), Flaw::None);
 
 const BOUND: Guarantee = Guarantee::Invariant("reads run ahead by one version at most");
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// As in any chain.
+    /// A message of plain chain replication.
     Chain(chain::Message),
-    /// To the tail, for a read: how much is committed?
+    /// A query to the tail for the number of committed updates, on behalf of a read.
     Query(OpIndex),
-    /// So much.
+    /// The tail's response: the number of committed updates.
     Committed(OpIndex, usize),
 }
 
@@ -63,20 +65,20 @@ impl Craq {
         Craq { reads, flaw }
     }
 
-    fn read(&self, node: &chain::Node, request: Request, here: &mut Here<'_, Message>) {
-        if node.joins == Joins::This && self.flaw != Flaw::NewcomerAnswers {
-            return ask_tail(node, request.op, here);
+    fn read(&self, node: &chain::Node, request: Request, ctx: &mut Context<'_, Message>) {
+        if node.joins == Joins::This && self.flaw != Flaw::JoiningNodeResponds {
+            return query_tail(node, request.op, ctx);
         }
         let newest = node.log.len();
-        let clean = if node.is_tail(here) { newest } else { node.acknowledged };
+        let clean = if node.is_tail(ctx) { newest } else { node.acknowledged };
         let served = match (&self.reads, &self.flaw) {
             (Reads::Strong | Reads::Eventual, Flaw::CleanIsReturned) => clean,
             (Reads::Strong, Flaw::DirtyIsReturned) | (Reads::Eventual, _) => newest,
             (Reads::Strong, _) if clean == newest => newest,
-            (Reads::Strong, _) => return ask_tail(node, request.op, here),
+            (Reads::Strong, _) => return query_tail(node, request.op, ctx),
             (Reads::Bounded(_), _) => self.bounded(newest, clean),
         };
-        answer(node, request.op, served, here);
+        respond(node, request.op, served, ctx);
     }
 
     fn bounded(&self, newest: usize, clean: usize) -> usize {
@@ -87,16 +89,17 @@ impl Craq {
     }
 }
 
-/// The last member may be new, and passes the question on to the one before it, which is the tail until it has the history.
-fn ask_tail(node: &chain::Node, op: OpIndex, here: &mut Here<'_, Message>) {
-    if let Some(tail) = node.tail(here) {
-        here.send(tail, Message::Query(op));
+/// Sends a read's query to the tail. If the last member is still joining, it forwards the query to its predecessor,
+/// which remains the tail until the history has been transferred.
+fn query_tail(node: &chain::Node, op: OpIndex, ctx: &mut Context<'_, Message>) {
+    if let Some(tail) = node.tail(ctx) {
+        ctx.send(tail, Message::Query(op));
     }
 }
 
-fn answer(node: &chain::Node, op: OpIndex, length: usize, here: &mut Here<'_, Message>) {
+fn respond(node: &chain::Node, op: OpIndex, length: usize, ctx: &mut Context<'_, Message>) {
     let outcome = Outcome::Found(node.log.value_at(length));
-    here.send(Party::Client(op), Message::Chain(chain::Message::Answer(outcome)));
+    ctx.send(Party::Client(op), Message::Chain(chain::Message::Answer(outcome)));
 }
 
 impl Protocol for Craq {
@@ -108,39 +111,39 @@ impl Protocol for Craq {
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        let is_member = here.config.members.contains(&here.nearest);
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        let is_member = ctx.config.members.contains(&ctx.nearest);
         let node = if request.is_read() && is_member {
-            here.nearest
+            ctx.nearest
         } else {
-            here.config.head()
+            ctx.config.head()
         };
-        here.send(Party::Node(node), Message::Chain(chain::Message::Ask(request)));
+        ctx.send(Party::Node(node), Message::Chain(chain::Message::Ask(request)));
     }
 
-    fn serve(&self, node: &mut chain::Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut chain::Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Chain(chain::Message::Ask(request)) if request.is_read() => self.read(node, request, here),
-            Message::Chain(message) => here.within(Message::Chain, |here| CHAIN.serve(node, from, message, here)),
-            Message::Query(op) if node.is_tail(here) => here.send(from, Message::Committed(op, node.log.len())),
-            Message::Query(op) => ask_tail(node, op, here),
+            Message::Chain(chain::Message::Ask(request)) if request.is_read() => self.read(node, request, ctx),
+            Message::Chain(message) => ctx.within(Message::Chain, |ctx| CHAIN.serve(node, from, message, ctx)),
+            Message::Query(op) if node.is_tail(ctx) => ctx.send(from, Message::Committed(op, node.log.len())),
+            Message::Query(op) => query_tail(node, op, ctx),
             Message::Committed(op, length) if length <= node.log.len() || self.flaw == Flaw::MissingIsReturned => {
-                answer(node, op, length, here);
+                respond(node, op, length, ctx);
             }
-            // The node is new, and who sent it the history was removed before that came.
-            Message::Committed(op, _) => ask_tail(node, op, here),
+            // This node has just joined, and the node that sent its history was removed before the history arrived.
+            Message::Committed(op, _) => query_tail(node, op, ctx),
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::Chain(chain::Message::Answer(outcome)) => Some(outcome),
             Message::Chain(_) | Message::Query(_) | Message::Committed(..) => None,
         }
     }
 
-    fn reconfigured(&self, node: &mut chain::Node, old: &Config, here: &mut Here<'_, Message>) {
-        here.within(Message::Chain, |here| CHAIN.reconfigured(node, old, here));
+    fn reconfigured(&self, node: &mut chain::Node, old: &Config, ctx: &mut Context<'_, Message>) {
+        ctx.within(Message::Chain, |ctx| CHAIN.reconfigured(node, old, ctx));
     }
 
     fn value(node: &chain::Node) -> Option<OpIndex> {
@@ -154,7 +157,7 @@ impl Protocol for Craq {
         }
     }
 
-    /// No bounded read would return more than one version beyond what the tail has.
+    /// No bounded read would return a version that is more than one ahead of the tail's.
     fn invariant(&self, state: &State<Self>) -> bool {
         let committed = state.members().rfind(|member| member.kept.joins != Joins::This);
         let committed = committed.map_or(0, |tail| tail.kept.log.len());
@@ -175,7 +178,7 @@ impl Protocol for Craq {
 pub(crate) fn strong() -> Claim {
     const DIRTY: Craq = Craq::new(Reads::Strong, Flaw::DirtyIsReturned);
     const CLEAN: Craq = Craq::new(Reads::Strong, Flaw::CleanIsReturned);
-    const BLANK: Craq = Craq::new(Reads::Strong, Flaw::NewcomerAnswers);
+    const JOINER_RESPONDS: Craq = Craq::new(Reads::Strong, Flaw::JoiningNodeResponds);
     const MISSING: Craq = Craq::new(Reads::Strong, Flaw::MissingIsReturned);
     Claim {
         name: "craq",
@@ -183,30 +186,30 @@ pub(crate) fn strong() -> Claim {
              failures are detected accurately and while a node joins.",
         source: "Terrace, Freedman 2009, section 2.3",
         sizes: vec![
-            keeps(&STRONG, Linearizable, "W|INM|RR", CALM, 11_783),
-            keeps(&STRONG, Linearizable, "W|W|R", CALM, 2_453),
+            keeps(&STRONG, Linearizable, "W|INM|RR", NO_CRASHES, 11_783),
+            keeps(&STRONG, Linearizable, "W|W|R", NO_CRASHES, 2_453),
             keeps(&STRONG, Linearizable, "W|INM|RR", FAILOVER, 189_906),
             keeps(&STRONG, Linearizable, "W|INM|R", JOINED, 118_118),
             keeps(&STRONG, Linearizable, "W|RR", JOINED_FAILOVER, 109_473),
-            breaks(&STRONG, ReadAfterWrite, "W|R", MISJUDGED),
+            breaks(&STRONG, ReadAfterWrite, "W|R", FALSE_SUSPICION),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "craq-dirty-is-returned",
                 "a node queries the tail before it returns a dirty version",
-                breaks(&DIRTY, Linearizable, "W|RR", CALM),
+                breaks(&DIRTY, Linearizable, "W|RR", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "craq-clean-is-returned",
                 "a node with dirty versions does not return the clean one",
-                breaks(&CLEAN, Linearizable, "W|R", CALM),
+                breaks(&CLEAN, Linearizable, "W|R", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "craq-newcomer-answers",
                 "a joining node queries the tail until it has the history",
-                breaks(&BLANK, Linearizable, "W|R", JOINED),
+                breaks(&JOINER_RESPONDS, Linearizable, "W|R", JOINED),
             ),
-            lacks(
+            mutant(
                 "craq-missing-is-returned",
                 "a node that is missing the committed version queries again",
                 breaks(&MISSING, Linearizable, "W|R", JOINED_FAILOVER),
@@ -224,18 +227,18 @@ pub(crate) fn eventual() -> Claim {
              values.",
         source: "Terrace, Freedman 2009, section 2.4",
         sizes: vec![
-            keeps(&EVENTUAL, ReadAfterWrite, "W|RR", CALM, 155),
+            keeps(&EVENTUAL, ReadAfterWrite, "W|RR", NO_CRASHES, 155),
             keeps(&EVENTUAL, ReadAfterWrite, "W|RR", FAILOVER, 2_941),
             keeps(&EVENTUAL, ReadAfterWrite, "W|RR", JOINED_FAILOVER, 74_948),
-            breaks(&EVENTUAL, MonotonicReads, "W|RR", CALM),
-            breaks(&EVENTUAL, Sequential, "W|RR", CALM),
-            breaks(&EVENTUAL, ReadAfterWrite, "W|R", MISJUDGED),
-            breaks(&EVENTUAL, BOUND, "W|W", CALM),
+            breaks(&EVENTUAL, MonotonicReads, "W|RR", NO_CRASHES),
+            breaks(&EVENTUAL, Sequential, "W|RR", NO_CRASHES),
+            breaks(&EVENTUAL, ReadAfterWrite, "W|R", FALSE_SUSPICION),
+            breaks(&EVENTUAL, BOUND, "W|W", NO_CRASHES),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "craq-eventual-clean-is-returned",
             "an eventual read returns the newest version that the node knows",
-            breaks(&CLEAN, ReadAfterWrite, "W|R", CALM),
+            breaks(&CLEAN, ReadAfterWrite, "W|R", NO_CRASHES),
         )],
     }
 }
@@ -248,15 +251,15 @@ pub(crate) fn bounded() -> Claim {
              that the tail has committed.",
         source: "Terrace, Freedman 2009, section 2.4",
         sizes: vec![
-            keeps(&BOUNDED, BOUND, "W|W|R", CALM, 1_193),
+            keeps(&BOUNDED, BOUND, "W|W|R", NO_CRASHES, 1_193),
             keeps(&BOUNDED, BOUND, "W|W", FAILOVER, 2_237),
             keeps(&BOUNDED, BOUND, "W|W", JOINED, 4_751),
-            breaks(&BOUNDED, MonotonicReads, "W|RR", CALM),
+            breaks(&BOUNDED, MonotonicReads, "W|RR", NO_CRASHES),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "craq-bound-is-ignored",
             "a bounded read goes no further than its bound",
-            breaks(&UNBOUNDED, BOUND, "W|W", CALM),
+            breaks(&UNBOUNDED, BOUND, "W|W", NO_CRASHES),
         )],
     }
 }

@@ -1,27 +1,29 @@
 //! Elastic replication.
 //!
 //! *Abu-Libdeh, van Renesse, Vigfusson: Leveraging Sharding in the Design of Scalable Replication Protocols, SoCC
-//! 2013.* An operation counts when **all** replicas of one configuration have it in their history, so that any one
-//! of them knows everything that counts. To leave a configuration, one of its replicas is *wedged*: it never serves that
-//! configuration again, which thereby ends, and the next one *inherits* its history. Nobody need be dead for this: who
-//! was removed by mistake can no longer get all to agree.
+//! 2013.* An operation commits when **all** replicas of one configuration have it in their history, so each replica
+//! knows every committed operation. To end a configuration, one of its replicas is *wedged*: it never serves that
+//! configuration again. The next configuration *inherits* that replica's history. Failure detection need not be
+//! accurate, because a node that was removed by mistake can no longer get all replicas to agree.
 //!
-//! Here a replica wedges when it hears of a newer configuration; the first member of that one, the orderer, inherits its
-//! own history and has the others adopt it. Reads are confirmed by all replicas, since the orderer may be wedged out of its
-//! configuration without knowing. A node that joins is the next orderer and holds nothing, so it asks another member, which
-//! the question wedges, and inherits the history of that one.
+//! In this model, a replica wedges when it learns of a newer configuration. The first member of the new configuration,
+//! the *orderer*, inherits its own history and has the others adopt it. All replicas confirm each read, because the
+//! orderer may not know that its configuration has been wedged. A joining node becomes the orderer but has no history.
+//! It therefore inherits the history of another member, which its request also wedges.
 //!
-//! Configurations come from the service of the world here. The paper's second idea is that another shard decides on them,
-//! for which it needs no more than a linearizable register: that is [`super::ring`], made of what is in this file.
+//! The world's configuration service provides the configurations. The paper's second idea is that another shard decides
+//! them, which requires only a linearizable register. [`super::ring`] builds that on this module.
 
 use super::log::{Log, Record};
-use super::{breaks, keeps, lacks, large};
+use super::{breaks, keeps, large, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{Converges, Linearizable};
-use crate::workbench::trial::{FAILOVER, JOINED, JOINED_FAILOVER, JOINED_MISJUDGED_BOTH, MISJUDGED, MISJUDGED_TWICE};
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Nodes, Party, Place, Protocol, Request};
+use crate::workbench::trial::{
+    FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER, JOINED_TWO_SUSPICIONS, TWO_SUSPICIONS_AND_CRASH,
+};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Place, Protocol, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,28 +40,28 @@ enum Flaw {
     PendingIsInherited,
 }
 
-/// Sound.
+/// The protocol with all its guards.
 pub const ELASTIC: Elastic = Elastic { flaw: Flaw::None };
-/// Replicas that know a newer configuration serve older ones.
-pub(super) const OPEN: Elastic = Elastic { flaw: Flaw::NotWedged };
-/// A new configuration begins with an empty history.
-pub(super) const FRESH: Elastic = Elastic {
+/// A mutant in which replicas that know a newer configuration still serve older ones.
+pub(super) const NOT_WEDGED: Elastic = Elastic { flaw: Flaw::NotWedged };
+/// A mutant in which a new configuration starts with an empty history.
+pub(super) const NOT_INHERITED: Elastic = Elastic {
     flaw: Flaw::NotInherited,
 };
-/// An operation counts before all replicas have it.
-pub(super) const FEWER: Elastic = Elastic { flaw: Flaw::AllButOne };
+/// A mutant in which an operation commits before all replicas have it.
+pub(super) const ALL_BUT_ONE: Elastic = Elastic { flaw: Flaw::AllButOne };
 
 /// A replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
     history: Log,
-    /// Whether it joined, and inherited nothing yet.
+    /// Whether the node has joined but has not inherited a history yet.
     pending: bool,
-    /// At the orderer: operations that wait for all replicas.
+    /// On the orderer: the operations that not all replicas have confirmed yet.
     waiting: Vec<Waiting>,
 }
 
-/// An operation, what its client will be told, and who confirmed it.
+/// An uncommitted operation, its outcome, and the replicas that have confirmed it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Waiting {
     op: OpIndex,
@@ -67,50 +69,50 @@ pub struct Waiting {
     confirmed: Nodes,
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// From a client.
+    /// A request, from a client.
     Ask(Request),
-    /// From an orderer that joins: what is the history?
+    /// A joining orderer's request for a member's history.
     Inherit,
-    /// From a new orderer, or to it: this is the history.
+    /// The history of a new configuration, sent to a joining orderer or by a new orderer.
     Adopt(Log),
-    /// From the orderer: this comes next.
+    /// The next operation of the history, from the orderer.
     Add(Record),
-    /// From the orderer, for a read: are you still with me?
+    /// The orderer's check, for a read, that the replica still serves its configuration.
     Confirm(OpIndex),
-    /// To either.
+    /// The response to `Add` or `Confirm`.
     Confirmed(OpIndex),
-    /// To a client.
+    /// The response to a request.
     Answer(Outcome),
 }
 
 impl Elastic {
-    fn order(&self, node: &mut Node, request: Request, here: &mut Here<'_, Message>) {
+    fn order(&self, node: &mut Node, request: Request, ctx: &mut Context<'_, Message>) {
         let op = request.op;
         let outcome = if request.is_read() {
-            here.send_others(&Message::Confirm(op));
+            ctx.send_others(&Message::Confirm(op));
             Outcome::Found(node.history.value())
         } else {
             let record = node.history.append(request);
-            here.store();
-            here.send_others(&Message::Add(record.clone()));
+            ctx.store();
+            ctx.send_others(&Message::Add(record.clone()));
             record.outcome
         };
-        let confirmed = Nodes::of(here.me);
+        let confirmed = Nodes::of(ctx.me);
         node.waiting.push(Waiting { op, outcome, confirmed });
-        self.release(node, here);
+        self.release(node, ctx);
     }
 
-    /// Answers those whose operation all replicas confirmed.
-    fn release(&self, node: &mut Node, here: &mut Here<'_, Message>) {
+    /// Responds to the operations that all replicas have confirmed.
+    fn release(&self, node: &mut Node, ctx: &mut Context<'_, Message>) {
         let fewer = usize::from(self.flaw == Flaw::AllButOne);
-        let all = here.config.members.len() - fewer;
+        let all = ctx.config.members.len() - fewer;
         node.waiting.retain(|waiting| {
             let waits = waiting.confirmed.count() < all;
             if !waits {
-                here.send(Party::Client(waiting.op), Message::Answer(waiting.outcome.clone()));
+                ctx.send(Party::Client(waiting.op), Message::Answer(waiting.outcome.clone()));
             }
             waits
         });
@@ -127,49 +129,49 @@ impl Protocol for Elastic {
     const CONDITIONS: Conditions = Conditions::Offered;
     const NEWCOMERS: Place = Place::First;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        here.send(Party::Node(here.config.head()), Message::Ask(request));
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        ctx.send(Party::Node(ctx.config.head()), Message::Ask(request));
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
-        if here.sent_under < here.config.epoch && self.flaw != Flaw::NotWedged && from.is_node() {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
+        if ctx.sent_under < ctx.config.epoch && self.flaw != Flaw::NotWedged && from.is_node() {
             return;
         }
         if self.flaw == Flaw::NotWedged {
-            here.speaks_for = here.sent_under;
+            ctx.speaks_for = ctx.sent_under;
         }
         match message {
-            Message::Ask(request) if here.config.is_head(here.me) && !node.pending => self.order(node, request, here),
+            Message::Ask(request) if ctx.config.is_head(ctx.me) && !node.pending => self.order(node, request, ctx),
             Message::Inherit if !node.pending || self.flaw == Flaw::PendingIsInherited => {
-                here.send(from, Message::Adopt(node.history.clone()))
+                ctx.send(from, Message::Adopt(node.history.clone()))
             }
             Message::Adopt(history) => {
                 node.history = history;
                 node.pending = false;
-                here.store();
-                if here.config.is_head(here.me) {
-                    here.send_others(&Message::Adopt(node.history.clone()));
+                ctx.store();
+                if ctx.config.is_head(ctx.me) {
+                    ctx.send_others(&Message::Adopt(node.history.clone()));
                 }
             }
             Message::Add(record) => {
                 let op = record.op;
                 node.history.push(record);
-                here.store();
-                here.send(from, Message::Confirmed(op));
+                ctx.store();
+                ctx.send(from, Message::Confirmed(op));
             }
-            Message::Confirm(op) => here.send(from, Message::Confirmed(op)),
+            Message::Confirm(op) => ctx.send(from, Message::Confirmed(op)),
             Message::Confirmed(op) => {
                 let of = |waiting: &&mut Waiting| waiting.op == op;
                 if let Some(waiting) = node.waiting.iter_mut().find(of) {
                     waiting.confirmed.add(from);
                 }
-                self.release(node, here);
+                self.release(node, ctx);
             }
             Message::Ask(_) | Message::Inherit | Message::Answer(_) => {}
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::Answer(outcome) => Some(outcome),
             Message::Ask(_) | Message::Inherit | Message::Adopt(_) | Message::Add(_) => None,
@@ -177,19 +179,19 @@ impl Protocol for Elastic {
         }
     }
 
-    fn reconfigured(&self, node: &mut Node, old: &Config, here: &mut Here<'_, Message>) {
+    fn reconfigured(&self, node: &mut Node, old: &Config, ctx: &mut Context<'_, Message>) {
         node.waiting.clear();
-        node.pending |= here.config.has(here.me) && !old.has(here.me);
-        if !here.config.is_head(here.me) {
+        node.pending |= ctx.config.has(ctx.me) && !old.has(ctx.me);
+        if !ctx.config.is_head(ctx.me) {
             return;
         }
         if self.flaw == Flaw::NotInherited {
             *node = Node::default();
         }
         if node.pending {
-            here.send(Party::Node(here.config.tail()), Message::Inherit);
+            ctx.send(Party::Node(ctx.config.tail()), Message::Inherit);
         } else {
-            here.send_others(&Message::Adopt(node.history.clone()));
+            ctx.send_others(&Message::Adopt(node.history.clone()));
         }
     }
 
@@ -208,7 +210,7 @@ impl Protocol for Elastic {
 }
 
 pub(crate) fn claim() -> Claim {
-    const BLANK: Elastic = Elastic {
+    const INHERITS_EMPTY: Elastic = Elastic {
         flaw: Flaw::PendingIsInherited,
     };
     Claim {
@@ -219,38 +221,38 @@ pub(crate) fn claim() -> Claim {
         source: "Abu-Libdeh, van Renesse, Vigfusson 2013",
         sizes: vec![
             keeps(&ELASTIC, Linearizable, "W|INM|RR", FAILOVER, 75_721),
-            large(keeps(&ELASTIC, Linearizable, "W|INM|RR", MISJUDGED, 109_635)),
-            keeps(&ELASTIC, Linearizable, "W|RR", MISJUDGED_TWICE, 57_692),
+            large(keeps(&ELASTIC, Linearizable, "W|INM|RR", FALSE_SUSPICION, 109_635)),
+            keeps(&ELASTIC, Linearizable, "W|RR", TWO_SUSPICIONS_AND_CRASH, 57_692),
             keeps(&ELASTIC, Converges, "W|W", FAILOVER, 1_635),
             keeps(&ELASTIC, Linearizable, "W|INM|RR", JOINED, 38_209),
-            large(keeps(&ELASTIC, Linearizable, "W|RR", JOINED_MISJUDGED_BOTH, 127_311)),
+            large(keeps(&ELASTIC, Linearizable, "W|RR", JOINED_TWO_SUSPICIONS, 127_311)),
             keeps(&ELASTIC, Converges, "W|W", JOINED_FAILOVER, 8_068),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "elastic-not-wedged",
                 "a replica that knows a newer configuration never serves an older one",
-                breaks(&OPEN, Linearizable, "W|R", MISJUDGED),
+                breaks(&NOT_WEDGED, Linearizable, "W|R", FALSE_SUSPICION),
             ),
-            lacks(
+            mutant(
                 "elastic-not-inherited",
                 "a new configuration inherits the history of a wedged replica",
-                breaks(&FRESH, Linearizable, "W|R", FAILOVER),
+                breaks(&NOT_INHERITED, Linearizable, "W|R", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "elastic-all-but-one",
                 "an operation commits when all replicas have it",
-                breaks(&FEWER, Linearizable, "W|R", MISJUDGED),
+                breaks(&ALL_BUT_ONE, Linearizable, "W|R", FALSE_SUSPICION),
             ),
-            lacks(
+            mutant(
                 "elastic-inherits-unwedged",
                 "a replica that sends its history to a new replica never serves the older configuration again",
-                breaks(&OPEN, Linearizable, "W|R", JOINED),
+                breaks(&NOT_WEDGED, Linearizable, "W|R", JOINED),
             ),
-            lacks(
+            mutant(
                 "elastic-pending-is-inherited",
                 "a new replica that has not inherited a history yet cannot provide one",
-                breaks(&BLANK, Linearizable, "W|R", JOINED_MISJUDGED_BOTH),
+                breaks(&INHERITS_EMPTY, Linearizable, "W|R", JOINED_TWO_SUSPICIONS),
             ),
         ],
     }

@@ -25,14 +25,14 @@
 use std::mem;
 
 use super::log::Record;
-use super::{breaks, keeps, lacks, large, on};
+use super::{breaks, keeps, large, mutant, on};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable, ReadAfterWrite};
-use crate::workbench::trial::{FAILOVER, JOINED, JOINED_FAILOVER, MISJUDGED};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER};
 use crate::workbench::world::Action;
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -148,89 +148,89 @@ impl Fawn {
     }
 
     /// The chain along which this node sends writes and acknowledgements.
-    fn chain(&self, node: &Node, here: &Here<'_, Message>) -> Config {
-        if node.phase == Phase::OldChain && here.me != self.joiner() {
-            self.old_chain(here.config)
+    fn chain(&self, node: &Node, ctx: &Context<'_, Message>) -> Config {
+        if node.phase == Phase::OldChain && ctx.me != self.joiner() {
+            self.old_chain(ctx.config)
         } else {
-            self.new_chain(here.config)
+            self.new_chain(ctx.config)
         }
     }
 
     /// Routes a request at the front end.
-    fn route(&self, node: &mut Node, request: Request, here: &mut Here<'_, Message>) {
-        let (op, chain) = (request.op, self.chain(node, here));
+    fn route(&self, node: &mut Node, request: Request, ctx: &mut Context<'_, Message>) {
+        let (op, chain) = (request.op, self.chain(node, ctx));
         let (server, message) = if !request.is_read() {
             let (value, outcome) = request.apply(None);
             (chain.head(), Message::Put(Record { op, value, outcome }))
         } else if node.phase == Phase::Flushed || self.flaw == Flaw::NewTailReadAtOnce {
             (chain.tail(), Message::Get(op))
         } else if self.flaw == Flaw::OldTailStillRead {
-            (self.old_chain(here.config).tail(), Message::Get(op))
+            (self.old_chain(ctx.config).tail(), Message::Get(op))
         } else {
             (chain.without(self.replicas).tail(), Message::Get(op))
         };
-        if Party::Node(server) == here.me {
-            self.serve(node, here.me, message, here);
+        if Party::Node(server) == ctx.me {
+            self.serve(node, ctx.me, message, ctx);
         } else {
-            here.send(Party::Node(server), message);
+            ctx.send(Party::Node(server), message);
         }
     }
 
-    fn get(&self, node: &Node, op: OpIndex, here: &mut Here<'_, Message>) {
+    fn get(&self, node: &Node, op: OpIndex, ctx: &mut Context<'_, Message>) {
         let found = Outcome::Found(Self::value(node));
         // The next read may go to the new tail, so the response must not overtake the writes that are on their way there.
-        let is_interim = self.chain(node, here).after(here.me) == Some(self.joiner());
+        let is_interim = self.chain(node, ctx).after(ctx.me) == Some(self.joiner());
         if is_interim && self.flaw != Flaw::InterimTailResponds {
-            here.send(self.joiner(), Message::Relay(op, found));
+            ctx.send(self.joiner(), Message::Relay(op, found));
         } else {
-            here.send(Party::Client(op), Message::Response(found));
+            ctx.send(Party::Client(op), Message::Response(found));
         }
     }
 
-    fn put(&self, node: &mut Node, record: Record, here: &mut Here<'_, Message>) {
+    fn put(&self, node: &mut Node, record: Record, ctx: &mut Context<'_, Message>) {
         if node.log.contains(&record) && self.flaw != Flaw::DuplicateApplied {
             if !node.unacknowledged.contains(&record) {
-                self.acknowledge(node, record.op, here);
+                self.acknowledge(node, record.op, ctx);
             }
             return;
         }
-        if here.me == self.joiner() && node.phase != Phase::Flushed && self.flaw != Flaw::NoTemporaryLog {
+        if ctx.me == self.joiner() && node.phase != Phase::Flushed && self.flaw != Flaw::NoTemporaryLog {
             node.temporary.push(record.clone());
         } else {
             node.log.push(record.clone());
         }
-        here.store();
-        self.forward(node, record, here);
+        ctx.store();
+        self.forward(node, record, ctx);
     }
 
     /// Sends a write to the successor. The tail responds to the client instead.
-    fn forward(&self, node: &mut Node, record: Record, here: &mut Here<'_, Message>) {
-        if let Some(next) = self.chain(node, here).after(here.me) {
-            here.send(next, Message::Put(record.clone()));
+    fn forward(&self, node: &mut Node, record: Record, ctx: &mut Context<'_, Message>) {
+        if let Some(next) = self.chain(node, ctx).after(ctx.me) {
+            ctx.send(next, Message::Put(record.clone()));
             node.unacknowledged.push(record);
         } else {
-            here.send(Party::Client(record.op), Message::Response(record.outcome));
-            self.acknowledge(node, record.op, here);
+            ctx.send(Party::Client(record.op), Message::Response(record.outcome));
+            self.acknowledge(node, record.op, ctx);
         }
     }
 
-    fn acknowledge(&self, node: &mut Node, op: OpIndex, here: &mut Here<'_, Message>) {
+    fn acknowledge(&self, node: &mut Node, op: OpIndex, ctx: &mut Context<'_, Message>) {
         node.unacknowledged.retain(|record| record.op != op);
-        if let Some(previous) = self.chain(node, here).before(here.me) {
-            here.send(previous, Message::Acknowledged(op));
+        if let Some(previous) = self.chain(node, ctx).before(ctx.me) {
+            ctx.send(previous, Message::Acknowledged(op));
         }
     }
 
     /// Handles the membership message. No more writes arrive along the old chain after it.
-    fn switch_chains(&self, node: &mut Node, here: &mut Here<'_, Message>) {
+    fn switch_chains(&self, node: &mut Node, ctx: &mut Context<'_, Message>) {
         node.phase = Phase::NewChain;
-        match self.old_chain(here.config).after(here.me) {
-            Some(next) => here.send(next, Message::Membership),
-            None if self.flaw == Flaw::NothingFlushed => here.send(self.joiner(), Message::Flush(Vec::new())),
-            None => here.send(self.joiner(), Message::Flush(node.log[node.copied..].to_vec())),
+        match self.old_chain(ctx.config).after(ctx.me) {
+            Some(next) => ctx.send(next, Message::Membership),
+            None if self.flaw == Flaw::NothingFlushed => ctx.send(self.joiner(), Message::Flush(Vec::new())),
+            None => ctx.send(self.joiner(), Message::Flush(node.log[node.copied..].to_vec())),
         }
         for record in mem::take(&mut node.held) {
-            self.put(node, record, here);
+            self.put(node, record, ctx);
         }
     }
 }
@@ -244,61 +244,61 @@ impl Protocol for Fawn {
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::NotOffered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        here.send(Party::Node(here.config.head()), Message::Request(request));
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        ctx.send(Party::Node(ctx.config.head()), Message::Request(request));
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
-        let front_end = Party::Node(here.config.head());
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
+        let front_end = Party::Node(ctx.config.head());
         let is_early = from == self.joiner() && node.phase == Phase::OldChain;
         match message {
-            Message::Request(request) => self.route(node, request, here),
-            Message::Get(op) => self.get(node, op, here),
-            Message::Relay(op, found) => here.send(Party::Client(op), Message::Response(found)),
+            Message::Request(request) => self.route(node, request, ctx),
+            Message::Get(op) => self.get(node, op, ctx),
+            Message::Relay(op, found) => ctx.send(Party::Client(op), Message::Response(found)),
             Message::Put(record) if is_early && self.flaw != Flaw::NewChainOvertakes => node.held.push(record),
-            Message::Put(record) => self.put(node, record, here),
-            Message::Acknowledged(op) => self.acknowledge(node, op, here),
+            Message::Put(record) => self.put(node, record, ctx),
+            Message::Acknowledged(op) => self.acknowledge(node, op, ctx),
             Message::StartPreCopy => {
                 node.copied = node.log.len();
-                here.send(from, Message::PreCopy(node.log.clone()));
+                ctx.send(from, Message::PreCopy(node.log.clone()));
             }
             Message::PreCopy(log) => {
                 node.log = log;
-                here.store();
+                ctx.store();
                 if self.flaw != Flaw::PreCopyNotAwaited {
-                    here.send(front_end, Message::PreCopied);
+                    ctx.send(front_end, Message::PreCopied);
                 }
             }
-            Message::PreCopied | Message::Membership => self.switch_chains(node, here),
+            Message::PreCopied | Message::Membership => self.switch_chains(node, ctx),
             Message::Flush(records) => {
                 node.log.extend(records);
                 node.log.append(&mut node.temporary);
                 node.phase = Phase::Flushed;
-                here.store();
-                here.send(front_end, Message::Flushed);
+                ctx.store();
+                ctx.send(front_end, Message::Flushed);
             }
             Message::Flushed => node.phase = Phase::Flushed,
             Message::Response(_) => {}
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         let Message::Response(outcome) = message else {
             return None;
         };
         Some(outcome)
     }
 
-    fn reconfigured(&self, node: &mut Node, old: &Config, here: &mut Here<'_, Message>) {
-        let chain = self.old_chain(here.config);
-        if !old.has(here.me) {
-            here.send(Party::Node(chain.tail()), Message::StartPreCopy);
+    fn reconfigured(&self, node: &mut Node, old: &Config, ctx: &mut Context<'_, Message>) {
+        let chain = self.old_chain(ctx.config);
+        if !old.has(ctx.me) {
+            ctx.send(Party::Node(chain.tail()), Message::StartPreCopy);
             if self.flaw == Flaw::PreCopyNotAwaited {
-                here.send(Party::Node(chain.head()), Message::PreCopied);
+                ctx.send(Party::Node(chain.head()), Message::PreCopied);
             }
-        } else if self.old_chain(old).after(here.me) != chain.after(here.me) && self.flaw != Flaw::InFlightIsDropped {
+        } else if self.old_chain(old).after(ctx.me) != chain.after(ctx.me) && self.flaw != Flaw::InFlightIsDropped {
             for record in mem::take(&mut node.unacknowledged) {
-                self.forward(node, record, here);
+                self.forward(node, record, ctx);
             }
         }
     }
@@ -370,50 +370,50 @@ pub(crate) fn claim() -> Claim {
             large(pair(keeps(&PAIR, Linearizable, "W;DEL|RR", JOINED_FAILOVER, 94_259))),
             large(leave(keeps(&FAWN, Linearizable, "W|R", JOINED_FAILOVER, 32_399))),
             large(leave(keeps(&FAWN, CONVERGES, "W|W", JOINED_FAILOVER, 111_504))),
-            breaks(&FAWN, ReadAfterWrite, "W|R", MISJUDGED),
+            breaks(&FAWN, ReadAfterWrite, "W|R", FALSE_SUSPICION),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "fawn-pre-copy-not-awaited",
                 "a node enters the chain only after the pre-copy",
                 tail(breaks(flawed!(FAWN, PreCopyNotAwaited), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-nothing-flushed",
                 "the old tail flushes the writes that followed the pre-copy",
                 tail(breaks(flawed!(FAWN, NothingFlushed), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-no-temporary-log",
                 "the new node orders the flushed writes before those of the new chain",
                 tail(breaks(flawed!(FAWN, NoTemporaryLog), Linearizable, "W;W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-new-tail-read-at-once",
                 "a new tail serves reads only after the flush",
                 tail(breaks(flawed!(FAWN, NewTailReadAtOnce), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-old-tail-still-read",
                 "the front end stops reading from the old tail when it sends the membership message",
                 tail(breaks(flawed!(FAWN, OldTailStillRead), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-new-chain-overtakes",
                 "the new node's successor applies its writes only after the membership message",
                 middle(breaks(flawed!(IN_MIDDLE, NewChainOvertakes), CONVERGES, "W|W", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-interim-tail-responds",
                 "an interim tail responds through the new tail",
                 tail(breaks(flawed!(FAWN, InterimTailResponds), Linearizable, "W|RR", JOINED)),
             ),
-            lacks(
+            mutant(
                 "fawn-in-flight-dropped",
                 "a node whose successor has left resends unacknowledged writes",
                 breaks(flawed!(FAWN, InFlightIsDropped), CONVERGES, "W", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "fawn-duplicate-applied",
                 "a resent write is applied only once",
                 breaks(flawed!(FAWN, DuplicateApplied), Linearizable, "W;W;R", FAILOVER),

@@ -21,16 +21,16 @@
 //! - Failed bricks are removed but not repaired.
 
 use super::log::Record;
-use super::{breaks, keeps, lacks, large, on};
+use super::{breaks, keeps, large, mutant, on};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Script;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable, ReadAfterWrite};
 use crate::workbench::state::{Envelope, Progress};
-use crate::workbench::trial::{FAILOVER, JOINED, JOINED_FAILOVER, MISJUDGED};
-use crate::workbench::world::Harm;
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request, State};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, JOINED, JOINED_FAILOVER};
+use crate::workbench::world::FaultProfile;
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -158,73 +158,73 @@ impl Hibari {
         }
     }
 
-    fn route(&self, brick: &mut Brick, Call { request, hops }: Call, here: &mut Here<'_, Message>) {
+    fn route(&self, brick: &mut Brick, Call { request, hops }: Call, ctx: &mut Context<'_, Message>) {
         if hops > HOPS_MAX && self.flaw != Flaw::NoHopLimit {
             return;
         }
-        let has_moved = match self.side(here.me) {
+        let has_moved = match self.side(ctx.me) {
             Side::Source => has_handover(&brick.log) && self.flaw != Flaw::SourceKeepsServing,
             Side::Destination => has_handover(&brick.log) || self.flaw == Flaw::DestinationServesAtOnce,
         };
         let owner = if has_moved { Side::Destination } else { Side::Source };
         let (op, (value, outcome)) = (request.op, request.apply(Self::value(brick)));
-        match self.server(owner, request, here.config) {
-            Some(server) if server != here.me => {
+        match self.server(owner, request, ctx.config) {
+            Some(server) if server != ctx.me => {
                 let hops = hops.saturating_add(u8::from(self.flaw != Flaw::HopsNotCounted));
-                here.send(server, Message::Call(Call { request, hops }));
+                ctx.send(server, Message::Call(Call { request, hops }));
             }
-            Some(_) if request.is_read() => here.send(Party::Client(op), Message::Response(outcome)),
-            Some(_) => self.append(brick, Entry::Update(Record { op, value, outcome }), here),
+            Some(_) if request.is_read() => ctx.send(Party::Client(op), Message::Response(outcome)),
+            Some(_) => self.append(brick, Entry::Update(Record { op, value, outcome }), ctx),
             None => {}
         }
     }
 
-    fn append(&self, brick: &mut Brick, entry: Entry, here: &mut Here<'_, Message>) {
+    fn append(&self, brick: &mut Brick, entry: Entry, ctx: &mut Context<'_, Message>) {
         brick.log.push(entry);
-        here.store();
-        self.replicate(brick, brick.log.len() - 1, here);
+        ctx.store();
+        self.replicate(brick, brick.log.len() - 1, ctx);
     }
 
     /// Sends the entries from position `first` to the successor. The tail responds to their clients instead.
-    fn replicate(&self, brick: &mut Brick, first: usize, here: &mut Here<'_, Message>) {
-        let next = self.chain(self.side(here.me), here.config).after(here.me);
+    fn replicate(&self, brick: &mut Brick, first: usize, ctx: &mut Context<'_, Message>) {
+        let next = self.chain(self.side(ctx.me), ctx.config).after(ctx.me);
         for (position, entry) in brick.log.iter().enumerate().skip(first) {
             if let Some(next) = next {
-                here.send(next, Message::Replicate(position, entry.clone()));
+                ctx.send(next, Message::Replicate(position, entry.clone()));
             } else if let Entry::Update(record) = entry {
-                here.send(Party::Client(record.op), Message::Response(record.outcome.clone()));
+                ctx.send(Party::Client(record.op), Message::Response(record.outcome.clone()));
             }
         }
         if next.is_none() && first < brick.log.len() {
-            self.acknowledge(brick, brick.log.len(), here);
+            self.acknowledge(brick, brick.log.len(), ctx);
         }
     }
 
-    fn acknowledge(&self, brick: &mut Brick, length: usize, here: &mut Here<'_, Message>) {
+    fn acknowledge(&self, brick: &mut Brick, length: usize, ctx: &mut Context<'_, Message>) {
         let commits_handover = brick.log.get(brick.acknowledged..length).is_some_and(has_handover);
         brick.acknowledged = brick.acknowledged.max(length);
-        match self.chain(self.side(here.me), here.config).before(here.me) {
-            Some(previous) => here.send(previous, Message::Acknowledged(length)),
-            None if commits_handover => self.hand_over(brick, here),
+        match self.chain(self.side(ctx.me), ctx.config).before(ctx.me) {
+            Some(previous) => ctx.send(previous, Message::Acknowledged(length)),
+            None if commits_handover => self.hand_over(brick, ctx),
             None => {}
         }
     }
 
     /// Phase 2, at a head whose tail has the handover: the source sends the key, and the destination confirms it.
-    fn hand_over(&self, brick: &mut Brick, here: &mut Here<'_, Message>) {
+    fn hand_over(&self, brick: &mut Brick, ctx: &mut Context<'_, Message>) {
         let is_committed = has_handover(&brick.log[..brick.acknowledged]) || self.flaw == Flaw::MarkerNotAwaited;
         if !is_committed || brick.log.contains(&Entry::Delete) {
             return;
         }
-        let (other, message) = match self.side(here.me) {
+        let (other, message) = match self.side(ctx.me) {
             Side::Source => (Side::Destination, Message::Transfer(Self::value(brick))),
             Side::Destination => (Side::Source, Message::Transferred),
         };
-        if let Some(head) = self.head(other, here.config) {
-            here.send(head, message);
+        if let Some(head) = self.head(other, ctx.config) {
+            ctx.send(head, message);
         }
         if self.flaw == Flaw::DeletesBeforeConfirmation && other == Side::Destination {
-            self.append(brick, Entry::Delete, here);
+            self.append(brick, Entry::Delete, ctx);
         }
     }
 
@@ -253,59 +253,57 @@ impl Protocol for Hibari {
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        let has_moved = self.has_destination(here.config);
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        let has_moved = self.has_destination(ctx.config);
         let owner = if has_moved { Side::Destination } else { Side::Source };
-        if let Some(server) = self.server(owner, request, here.config) {
-            here.send(server, Message::Call(Call { request, hops: 0 }));
+        if let Some(server) = self.server(owner, request, ctx.config) {
+            ctx.send(server, Message::Call(Call { request, hops: 0 }));
         }
     }
 
-    fn serve(&self, brick: &mut Brick, from: Party, message: Message, here: &mut Here<'_, Message>) {
-        let chain = self.chain(self.side(here.me), here.config);
+    fn serve(&self, brick: &mut Brick, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
+        let chain = self.chain(self.side(ctx.me), ctx.config);
         match message {
-            Message::Call(call) => self.route(brick, call, here),
-            Message::Replicate(position, entry) if Some(from) == chain.before(here.me) => {
+            Message::Call(call) => self.route(brick, call, ctx),
+            Message::Replicate(position, entry) if Some(from) == chain.before(ctx.me) => {
                 if position == brick.log.len() {
-                    self.append(brick, entry, here);
+                    self.append(brick, entry, ctx);
                 } else if position < brick.acknowledged {
-                    self.acknowledge(brick, brick.acknowledged, here);
+                    self.acknowledge(brick, brick.acknowledged, ctx);
                 }
             }
-            Message::Acknowledged(length) if Some(from) == chain.after(here.me) => {
-                self.acknowledge(brick, length, here)
-            }
+            Message::Acknowledged(length) if Some(from) == chain.after(ctx.me) => self.acknowledge(brick, length, ctx),
             Message::Transfer(_) if has_handover(&brick.log) && self.flaw != Flaw::DuplicateImported => {
-                self.hand_over(brick, here);
+                self.hand_over(brick, ctx);
             }
-            Message::Transfer(value) => self.append(brick, Entry::Import(value), here),
-            Message::Transferred if !brick.log.contains(&Entry::Delete) => self.append(brick, Entry::Delete, here),
+            Message::Transfer(value) => self.append(brick, Entry::Import(value), ctx),
+            Message::Transferred if !brick.log.contains(&Entry::Delete) => self.append(brick, Entry::Delete, ctx),
             Message::Replicate(..) | Message::Acknowledged(_) | Message::Transferred | Message::Response(_) => {}
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         let Message::Response(outcome) = message else {
             return None;
         };
         Some(outcome)
     }
 
-    fn reconfigured(&self, brick: &mut Brick, old: &Config, here: &mut Here<'_, Message>) {
-        let (me, new) = (here.me, here.config);
+    fn reconfigured(&self, brick: &mut Brick, old: &Config, ctx: &mut Context<'_, Message>) {
+        let (me, new) = (ctx.me, ctx.config);
         let heads = |config| [Side::Source, Side::Destination].map(|side| self.head(side, config));
         let is_sweeper = self.head(Side::Source, new) == Some(me);
         if is_sweeper && heads(old) != heads(new) && has_handover(&brick.log) && self.flaw != Flaw::KeyNotResent {
-            self.hand_over(brick, here);
+            self.hand_over(brick, ctx);
         }
         let successor = |config| self.chain(self.side(me), config).after(me);
         if successor(old) != successor(new) {
-            self.replicate(brick, brick.acknowledged, here);
+            self.replicate(brick, brick.acknowledged, ctx);
         }
         if is_sweeper && self.has_destination(new) && !has_handover(&brick.log) {
-            self.append(brick, Entry::Sweep, here);
+            self.append(brick, Entry::Sweep, ctx);
             if self.flaw == Flaw::MarkerNotAwaited {
-                self.hand_over(brick, here);
+                self.hand_over(brick, ctx);
             }
         }
     }
@@ -376,8 +374,8 @@ const NO_DROPS: Guarantee = Guarantee::Invariant("every write is served");
 pub(crate) fn claim() -> Claim {
     const TO_ONE: Hibari = chains(2, 1);
     const TO_TWO: Hibari = chains(2, 2);
-    const BOTH_JOIN: Harm = Harm { newcomers: 2, ..JOINED };
-    const BOTH_JOIN_FAILOVER: Harm = Harm {
+    const BOTH_JOIN: FaultProfile = FaultProfile { newcomers: 2, ..JOINED };
+    const BOTH_JOIN_FAILOVER: FaultProfile = FaultProfile {
         newcomers: 2,
         ..FAILOVER
     };
@@ -415,20 +413,20 @@ pub(crate) fn claim() -> Claim {
             ))),
             large(two_to_two(keeps(&TO_TWO, Linearizable, "W|INM;R", BOTH_JOIN, 63_372))),
             two_to_one(breaks(&TO_ONE, NO_DROPS, "W", JOINED)),
-            breaks(&HIBARI, ReadAfterWrite, "W|R", MISJUDGED),
+            breaks(&HIBARI, ReadAfterWrite, "W|R", FALSE_SUSPICION),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "hibari-source-keeps-serving",
                 "a brick that has the sweep marker forwards requests",
                 two_to_one(breaks(flawed!(TO_ONE, SourceKeepsServing), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "hibari-marker-not-awaited",
                 "the key is sent only when the source's tail has the sweep marker",
                 two_to_one(breaks(flawed!(TO_ONE, MarkerNotAwaited), Linearizable, "W;R", JOINED)),
             ),
-            lacks(
+            mutant(
                 "hibari-destination-serves-at-once",
                 "the destination forwards requests until it has the key",
                 two_to_one(breaks(
@@ -438,7 +436,7 @@ pub(crate) fn claim() -> Claim {
                     JOINED,
                 )),
             ),
-            lacks(
+            mutant(
                 "hibari-duplicate-imported",
                 "a resent key does not overwrite later writes",
                 two_to_one_failover(breaks(
@@ -448,7 +446,7 @@ pub(crate) fn claim() -> Claim {
                     JOINED_FAILOVER,
                 )),
             ),
-            lacks(
+            mutant(
                 "hibari-deletes-before-confirmation",
                 "the source keeps the key until the whole destination has it",
                 two_to_two_failover(breaks(
@@ -458,17 +456,17 @@ pub(crate) fn claim() -> Claim {
                     BOTH_JOIN_FAILOVER,
                 )),
             ),
-            lacks(
+            mutant(
                 "hibari-key-not-resent",
                 "the source resends the key when a head changes",
                 two_to_one_failover(breaks(flawed!(TO_ONE, KeyNotResent), FINISHES, "W", JOINED_FAILOVER)),
             ),
-            lacks(
+            mutant(
                 "hibari-hops-not-counted",
                 "forwarding increments the hop counter",
                 two_to_one(breaks(flawed!(TO_ONE, HopsNotCounted), NO_LOOPS, "W", JOINED)),
             ),
-            lacks(
+            mutant(
                 "hibari-no-hop-limit",
                 "a request that exceeds the hop limit is dropped",
                 two_to_one(breaks(flawed!(TO_ONE, NoHopLimit), NO_LOOPS, "W", JOINED)),

@@ -19,15 +19,15 @@
 use std::ops::Range;
 
 use super::log::Log;
-use super::{breaks, keeps, lacks, large, on};
+use super::{breaks, keeps, large, mutant, on};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable};
 use crate::workbench::state::Progress;
-use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Nodes, Party, Protocol, Request, State};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Request, State};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -149,8 +149,8 @@ impl HyperDex {
         Config { members, ..*config }
     }
 
-    /// Removes and returns an update whose turn has come.
-    fn next_update(&self, node: &mut Node, here: &Here<'_, Message>) -> Option<Update> {
+    /// Removes and returns an update that is ready to be forwarded.
+    fn next_update(&self, node: &mut Node, ctx: &Context<'_, Message>) -> Option<Update> {
         // A region cannot order the creation of an object after a delete that it has not seen yet.
         let is_delete = |pending: &Pending| pending.update.old.is_some() && pending.update.new.is_none();
         let is_blocked = node.pending.iter().any(is_delete) && self.flaw != Flaw::DeleteNotAwaited;
@@ -161,21 +161,21 @@ impl HyperDex {
             return Some(Update { op, old, new });
         }
         let ready = node.deferred.iter().position(|update| {
-            let enters = stored_on(here.me, update.old, here.config).is_none();
+            let enters = stored_on(ctx.me, update.old, ctx.config).is_none();
             enters || update.old == node.newest() || self.flaw == Flaw::DependencyIgnored
         })?;
         Some(node.deferred.remove(ready))
     }
 
-    fn forward(&self, node: &mut Node, update: Update, here: &mut Here<'_, Message>) {
-        let chain = self.chain(update, here.config);
-        if let Some(next) = chain.after(here.me) {
-            here.send(next, Message::Forward(update));
+    fn forward(&self, node: &mut Node, update: Update, ctx: &mut Context<'_, Message>) {
+        let chain = self.chain(update, ctx.config);
+        if let Some(next) = chain.after(ctx.me) {
+            ctx.send(next, Message::Forward(update));
         }
-        if self.flaw == Flaw::OldRegionDeletesAtOnce && stored_on(here.me, update.new, here.config).is_none() {
+        if self.flaw == Flaw::OldRegionDeletesAtOnce && stored_on(ctx.me, update.new, ctx.config).is_none() {
             node.value = None;
         }
-        let acknowledged = chain.is_tail(here.me) || (self.flaw == Flaw::LeaderCommitsAtOnce && chain.is_head(here.me));
+        let acknowledged = chain.is_tail(ctx.me) || (self.flaw == Flaw::LeaderCommitsAtOnce && chain.is_head(ctx.me));
         node.pending.push(Pending { update, acknowledged });
     }
 
@@ -185,13 +185,13 @@ impl HyperDex {
         (first == 0 || self.flaw == Flaw::CommitsOutOfOrder).then(|| node.pending.remove(first).update)
     }
 
-    fn commit(&self, node: &mut Node, update: Update, here: &mut Here<'_, Message>) {
-        node.value = stored_on(here.me, update.new, here.config);
-        here.store();
-        if let Some(previous) = self.chain(update, here.config).before(here.me) {
-            here.send(previous, Message::Acknowledged(update.op));
+    fn commit(&self, node: &mut Node, update: Update, ctx: &mut Context<'_, Message>) {
+        node.value = stored_on(ctx.me, update.new, ctx.config);
+        ctx.store();
+        if let Some(previous) = self.chain(update, ctx.config).before(ctx.me) {
+            ctx.send(previous, Message::Acknowledged(update.op));
         } else if let Some((_, record)) = node.log.from(0).find(|(_, record)| record.op == update.op) {
-            here.send(Party::Client(update.op), Message::Response(record.outcome.clone()));
+            ctx.send(Party::Client(update.op), Message::Response(record.outcome.clone()));
         }
     }
 }
@@ -205,24 +205,24 @@ impl Protocol for HyperDex {
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) -> Search {
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Search {
         if request.kind == Kind::List {
             // The checker tries every nearest node, and therefore every subspace.
-            for region in regions(here.nearest.saturating_sub(1) / 2) {
-                here.send(Party::Node(region), Message::Search);
+            for region in regions(ctx.nearest.saturating_sub(1) / 2) {
+                ctx.send(Party::Node(region), Message::Search);
             }
         } else {
-            here.send(Party::Node(POINT_LEADER), Message::Request(request));
+            ctx.send(Party::Node(POINT_LEADER), Message::Request(request));
         }
         Search::default()
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
             Message::Request(request) if request.is_read() => {
                 let is_dirty = self.flaw == Flaw::ReadsPendingValue;
                 let value = if is_dirty { node.newest() } else { node.value };
-                here.send(from, Message::Response(Outcome::Found(value)));
+                ctx.send(from, Message::Response(Outcome::Found(value)));
             }
             Message::Request(request) => node.delayed.push(request),
             Message::Forward(update) => node.deferred.push(update),
@@ -231,21 +231,27 @@ impl Protocol for HyperDex {
                     pending.acknowledged |= pending.update.op == op;
                 }
             }
-            Message::Search => here.send(from, Message::Match(node.value)),
+            Message::Search => ctx.send(from, Message::Match(node.value)),
             Message::Response(_) | Message::Match(_) => {}
         }
         loop {
             if let Some(update) = self.next_commit(node) {
-                self.commit(node, update, here);
-            } else if let Some(update) = self.next_update(node, here) {
-                self.forward(node, update, here);
+                self.commit(node, update, ctx);
+            } else if let Some(update) = self.next_update(node, ctx) {
+                self.forward(node, update, ctx);
             } else {
                 return;
             }
         }
     }
 
-    fn hear(&self, search: &mut Search, from: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(
+        &self,
+        search: &mut Search,
+        from: Party,
+        message: Message,
+        _: &mut Context<'_, Message>,
+    ) -> Option<Outcome> {
         match message {
             Message::Response(outcome) => Some(outcome),
             Message::Match(value) => {
@@ -355,57 +361,57 @@ pub(crate) fn claim() -> Claim {
                    While the object moves between two regions, a search of both may return both versions or neither.",
         source: "Escriva, Wong, Sirer 2012",
         sizes: vec![
-            keeps(sound, Linearizable, "W|INM|DEL|RR", CALM, 14_160),
-            keeps(sound, SEARCHES, "W;W|W|LIST", CALM, 5_466),
-            keeps(sound, SEARCHES, "W;DEL|W|R;LIST", CALM, 13_283),
-            keeps(sound, INDEXED, "W;W|DEL|W", CALM, 1_778),
-            on(FIVE, keeps(sound, SEARCHES, "W;W|LIST", CALM, 515)),
-            on(FIVE, keeps(sound, INDEXED, "W;W|DEL|W", CALM, 3_884)),
-            large(keeps(sound, SEARCHES, "W|W|W|LIST", CALM, 27_944)),
-            large(on(FIVE, keeps(sound, SEARCHES, "W;W|W|LIST", CALM, 17_123))),
-            breaks(sound, FINDS_MOVING, "W;W|LIST", CALM),
-            breaks(sound, ONE_VERSION, "W;W|LIST", CALM),
+            keeps(sound, Linearizable, "W|INM|DEL|RR", NO_CRASHES, 14_160),
+            keeps(sound, SEARCHES, "W;W|W|LIST", NO_CRASHES, 5_466),
+            keeps(sound, SEARCHES, "W;DEL|W|R;LIST", NO_CRASHES, 13_283),
+            keeps(sound, INDEXED, "W;W|DEL|W", NO_CRASHES, 1_778),
+            on(FIVE, keeps(sound, SEARCHES, "W;W|LIST", NO_CRASHES, 515)),
+            on(FIVE, keeps(sound, INDEXED, "W;W|DEL|W", NO_CRASHES, 3_884)),
+            large(keeps(sound, SEARCHES, "W|W|W|LIST", NO_CRASHES, 27_944)),
+            large(on(FIVE, keeps(sound, SEARCHES, "W;W|W|LIST", NO_CRASHES, 17_123))),
+            breaks(sound, FINDS_MOVING, "W;W|LIST", NO_CRASHES),
+            breaks(sound, ONE_VERSION, "W;W|LIST", NO_CRASHES),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "hyperdex-leader-commits-at-once",
                 "the point leader commits only when the whole chain has",
-                breaks(flawed!(HYPERDEX, LeaderCommitsAtOnce), SEARCHES, "W;LIST", CALM),
+                breaks(flawed!(HYPERDEX, LeaderCommitsAtOnce), SEARCHES, "W;LIST", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-reads-pending-value",
                 "a read returns only a committed value",
-                breaks(flawed!(HYPERDEX, ReadsPendingValue), SEARCHES, "W|R;LIST", CALM),
+                breaks(flawed!(HYPERDEX, ReadsPendingValue), SEARCHES, "W|R;LIST", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-old-region-skipped",
                 "the chain includes the region of the old value",
-                breaks(flawed!(HYPERDEX, OldRegionSkipped), SEARCHES, "W;W;LIST", CALM),
+                breaks(flawed!(HYPERDEX, OldRegionSkipped), SEARCHES, "W;W;LIST", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-new-region-first",
                 "the old region precedes the new one in the chain",
-                breaks(flawed!(HYPERDEX, NewRegionFirst), INDEXED, "W;W", CALM),
+                breaks(flawed!(HYPERDEX, NewRegionFirst), INDEXED, "W;W", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-old-region-deletes-at-once",
                 "the old region keeps the object until the new one has committed it",
-                breaks(flawed!(HYPERDEX, OldRegionDeletesAtOnce), INDEXED, "W;W", CALM),
+                breaks(flawed!(HYPERDEX, OldRegionDeletesAtOnce), INDEXED, "W;W", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-dependency-ignored",
                 "an update waits for the version that it replaces",
-                breaks(flawed!(HYPERDEX, DependencyIgnored), INDEXED, "W|W|W", CALM),
+                breaks(flawed!(HYPERDEX, DependencyIgnored), INDEXED, "W|W|W", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-commits-out-of-order",
                 "a node commits updates in order",
-                breaks(flawed!(HYPERDEX, CommitsOutOfOrder), INDEXED, "W;W|W", CALM),
+                breaks(flawed!(HYPERDEX, CommitsOutOfOrder), INDEXED, "W;W|W", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "hyperdex-delete-not-awaited",
                 "a write waits until an earlier delete has committed",
-                breaks(flawed!(HYPERDEX, DeleteNotAwaited), INDEXED, "W;W|DEL|W", CALM),
+                breaks(flawed!(HYPERDEX, DeleteNotAwaited), INDEXED, "W;W|DEL|W", NO_CRASHES),
             ),
         ],
     }

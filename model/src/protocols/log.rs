@@ -1,7 +1,8 @@
-//! The order that one node gives to operations, for protocols in which one node does.
+//! A log of operations, for protocols in which a single node orders them.
 //!
-//! A log is the history of the papers: operations in their order, each with what its client will be told. Of a register,
-//! its last value and its length would do; the rest is kept to answer clients of a node that failed.
+//! The papers call it the *history*. Each entry includes the outcome for its client. A register would need only the
+//! last value and the length of the log. The rest is kept so that another node can respond to the clients of a failed
+//! one.
 
 use std::fmt::{self, Debug, Formatter};
 
@@ -9,19 +10,19 @@ use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::workbench::Request;
 
-/// An operation that has its place.
+/// An operation in the log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Record {
-    /// Which.
+    /// The operation's index.
     pub op: OpIndex,
-    /// What the register holds after it.
+    /// The register's value after the operation.
     pub value: Option<OpIndex>,
-    /// What its client will be told.
+    /// The result for the client.
     pub outcome: Outcome,
 }
 
 impl Debug for Record {
-    /// As transcripts have it: an operation that took effect by its name alone.
+    /// Uses the notation of transcripts, which omits the outcome of a successful write.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.op.fmt(f)?;
         if self.outcome != Outcome::Wrote {
@@ -31,7 +32,7 @@ impl Debug for Record {
     }
 }
 
-/// Operations in their order.
+/// A sequence of operations.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Log(Vec<Record>);
 
@@ -42,18 +43,18 @@ impl Debug for Log {
 }
 
 impl Log {
-    /// What the register holds.
+    /// The register's current value.
     pub fn value(&self) -> Option<OpIndex> {
         self.value_at(self.len())
     }
 
-    /// What it held after so many operations.
+    /// The register's value after the first `length` operations.
     pub fn value_at(&self, length: usize) -> Option<OpIndex> {
         let last = length.checked_sub(1)?;
         self.0.get(last)?.value
     }
 
-    /// Gives an operation its place, and its result.
+    /// Applies a request to the current value, and appends and returns its record.
     pub fn append(&mut self, request: Request) -> Record {
         let (value, outcome) = request.apply(self.value());
         let op = request.op;
@@ -62,27 +63,27 @@ impl Log {
         record
     }
 
-    /// Takes over an operation with its place.
+    /// Appends a record that another node has ordered.
     pub fn push(&mut self, record: Record) {
         self.0.push(record);
     }
 
-    /// How many operations there are.
+    /// The number of operations.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Is there none?
+    /// Whether the log has no operations.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Those from a place on, with their places.
+    /// The records from position `place` onwards, with their positions.
     pub fn from(&self, place: usize) -> impl Iterator<Item = (usize, &Record)> {
         self.0.iter().enumerate().skip(place)
     }
 
-    /// Does it go on where `shorter` ends?
+    /// Whether `shorter` is a prefix of this log.
     pub fn extends(&self, shorter: &Log) -> bool {
         self.0.starts_with(&shorter.0)
     }

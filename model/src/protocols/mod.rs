@@ -1,4 +1,7 @@
-//! Protocols of replication, one small file each, and what is claimed of them.
+//! The replication protocols that run on the [`workbench`](crate::workbench), with their claims and mutants.
+//!
+//! Each protocol is one file of pure state machines. A claim lists both the guarantees that the protocol keeps and
+//! those that it is known to violate, and the model checker verifies both.
 
 /// A static reference to a copy of a protocol constant with one variant of its `Flaw` type.
 macro_rules! flawed {
@@ -27,11 +30,11 @@ pub mod quorum;
 pub mod register;
 pub mod ring;
 
-use crate::parts::{Claim, Effort, Mutant, Particulars, Size};
+use crate::parts::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::workbench::guarantee::Guarantee;
 use crate::workbench::trial::{Reductions, Subject, Trial, Verdict};
-use crate::workbench::world::Harm;
+use crate::workbench::world::FaultProfile;
 
 /// The claims of all protocols.
 pub(crate) fn claims() -> Vec<Claim> {
@@ -58,13 +61,19 @@ pub(crate) fn claims() -> Vec<Claim> {
     ]
 }
 
-/// A guarantee that a protocol keeps, in all of so many states of three nodes.
-fn keeps(subject: &'static dyn Subject, guarantee: Guarantee, script: &'static str, harm: Harm, unique: usize) -> Size {
+/// A size of three nodes in which the guarantee holds in all states. `unique` is the expected number of states.
+fn keeps(
+    subject: &'static dyn Subject,
+    guarantee: Guarantee,
+    script: &'static str,
+    harm: FaultProfile,
+    unique: usize,
+) -> Size {
     Size {
         script,
         about: harm.about(),
         replicas: 3,
-        particulars: Particulars::Bench(Trial {
+        particulars: WorldConfig::Bench(Trial {
             subject,
             harm,
             guarantee,
@@ -87,7 +96,7 @@ fn on((replicas, about): (u8, &'static str), size: Size) -> Size {
     }
 }
 
-/// A size for a person to run.
+/// Marks a size as one that is run manually.
 fn large(size: Size) -> Size {
     Size {
         effort: Effort::Large,
@@ -95,24 +104,24 @@ fn large(size: Size) -> Size {
     }
 }
 
-/// A guarantee that a protocol is known not to keep: the nearest state shows it.
-fn breaks(subject: &'static dyn Subject, guarantee: Guarantee, script: &'static str, harm: Harm) -> Size {
-    const MOST_STATES: usize = 20_000_000;
+/// A size in which the guarantee is known to be violated. A breadth-first search finds the shortest counterexample.
+fn breaks(subject: &'static dyn Subject, guarantee: Guarantee, script: &'static str, harm: FaultProfile) -> Size {
+    const STATES_MAX: usize = 20_000_000;
     Size {
-        particulars: Particulars::Bench(Trial {
+        particulars: WorldConfig::Bench(Trial {
             subject,
             harm,
             guarantee,
             verdict: Verdict::Broken,
             reductions: Reductions::All,
         }),
-        search: Search::Nearest(MOST_STATES),
+        search: Search::Nearest(STATES_MAX),
         unique: None,
         ..keeps(subject, guarantee, script, harm, 0)
     }
 }
 
-/// A protocol that lacks a guard.
-fn lacks(name: &'static str, guard: &'static str, size: Size) -> Mutant {
-    Mutant::around(name, guard, size)
+/// A mutant whose size uses a protocol with one guard removed.
+fn mutant(name: &'static str, guard: &'static str, size: Size) -> Mutant {
+    Mutant::configured(name, guard, size)
 }

@@ -1,22 +1,23 @@
-//! Primary and backups.
+//! Primary-backup replication.
 //!
-//! *Alsberg, Day: A Principle for Resilient Sharing of Distributed Resources, ICSE 1976; Budhiraja, Marzullo, Schneider,
-//! Toueg: The Primary-Backup Approach, in Mullender (ed.): Distributed Systems, 1993, chapter 8.* Clients talk to the
-//! primary. It applies what they ask, brings its backups up to date, and answers when all of them are; a read waits for
-//! the writes that it saw. When the primary fails, a backup takes its place and brings the others to its own state.
+//! *Alsberg, Day: A Principle for Resilient Sharing of Distributed Resources, ICSE 1976; Budhiraja, Marzullo,
+//! Schneider, Toueg: The Primary-Backup Approach, in Mullender (ed.): Distributed Systems, 1993, chapter 8.* Clients
+//! send all requests to the primary. It applies a request, updates the backups, and responds when all of them are up to
+//! date. A read waits until the backups have the value that it read. When the primary fails, a backup takes over and
+//! sends its own state to the others.
 //!
-//! One node is enough to go on. The price: everything depends on failures being detected rightly. A primary that was
-//! removed while it lives does not know, and goes on to answer reads.
+//! The register stays available with a single node, but failure detection must be accurate. A primary that is removed
+//! while it is alive does not notice, and continues to serve reads.
 
 use std::collections::BTreeMap;
 
-use super::{breaks, keeps, lacks};
+use super::{breaks, keeps, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{Converges, Linearizable, ReadAfterWrite};
-use crate::workbench::trial::{FAILOVER, MISJUDGED, TWO_FAILOVERS};
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Party, Protocol, Request};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, TWO_FAILOVERS};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Party, Protocol, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,12 +28,12 @@ pub struct PrimaryBackup {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Flaw {
     None,
-    AnswersBeforeBackups,
+    RespondsBeforeBackups,
     ReadsDoNotWait,
     TakesOverSilently,
 }
 
-/// Sound.
+/// The protocol with all its guards.
 pub(super) const PRIMARY: PrimaryBackup = PrimaryBackup { flaw: Flaw::None };
 
 /// The value, and the number of writes that led to it.
@@ -42,56 +43,56 @@ pub struct Version {
     value: Option<OpIndex>,
 }
 
-/// A node; what follows the version matters at the primary.
+/// A node's state. Only the primary uses the fields other than the version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
     version: Version,
-    /// Which version each backup said that it holds.
+    /// The version number that each backup has acknowledged.
     backed_up: BTreeMap<u8, u8>,
-    /// What clients will be told when all backups hold a version.
+    /// The pending responses, each with the version number that all backups must hold before it is sent.
     waiting: Vec<(u8, OpIndex, Outcome)>,
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// From a client.
+    /// A request, from a client.
     Ask(Request),
-    /// From the primary: hold this.
+    /// A version to store, from the primary.
     Update(Version),
-    /// From a backup: it holds this version.
+    /// A backup's acknowledgement of this version number.
     Held(u8),
-    /// To a client.
+    /// The response to a request.
     Answer(Outcome),
 }
 
 impl PrimaryBackup {
-    fn handle(&self, node: &mut Node, request: Request, here: &mut Here<'_, Message>) {
+    fn handle(&self, node: &mut Node, request: Request, ctx: &mut Context<'_, Message>) {
         let (value, outcome) = request.apply(node.version.value);
         if outcome == Outcome::Wrote {
             let number = node.version.number + 1;
             node.version = Version { number, value };
-            here.store();
-            here.send_others(&Message::Update(node.version));
+            ctx.store();
+            ctx.send_others(&Message::Update(node.version));
         }
         let at_once = match self.flaw {
-            Flaw::AnswersBeforeBackups => true,
+            Flaw::RespondsBeforeBackups => true,
             Flaw::ReadsDoNotWait => request.is_read(),
             Flaw::None | Flaw::TakesOverSilently => false,
         };
         let number = if at_once { 0 } else { node.version.number };
         node.waiting.push((number, request.op, outcome));
-        Self::release(node, here);
+        Self::release(node, ctx);
     }
 
-    /// Answers those whose version all backups hold.
-    fn release(node: &mut Node, here: &mut Here<'_, Message>) {
+    /// Sends the pending responses whose version all backups hold.
+    fn release(node: &mut Node, ctx: &mut Context<'_, Message>) {
         let held = |backup: u8| node.backed_up.get(&backup).copied().unwrap_or(0);
-        let everywhere = here.config.others(here.me).map(held).min().unwrap_or(u8::MAX);
+        let everywhere = ctx.config.others(ctx.me).map(held).min().unwrap_or(u8::MAX);
         let (ready, waiting) = node.waiting.drain(..).partition(|(number, ..)| *number <= everywhere);
         node.waiting = waiting;
         for (_, op, outcome) in Vec::from_iter::<Vec<_>>(ready) {
-            here.send(Party::Client(op), Message::Answer(outcome));
+            ctx.send(Party::Client(op), Message::Answer(outcome));
         }
     }
 }
@@ -105,43 +106,43 @@ impl Protocol for PrimaryBackup {
     const MEMBERSHIP: Membership = Membership::Service;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
-        here.send(Party::Node(here.config.head()), Message::Ask(request));
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
+        ctx.send(Party::Node(ctx.config.head()), Message::Ask(request));
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Ask(request) if here.config.is_head(here.me) => self.handle(node, request, here),
-            Message::Update(version) if here.config.is_head(from) => {
+            Message::Ask(request) if ctx.config.is_head(ctx.me) => self.handle(node, request, ctx),
+            Message::Update(version) if ctx.config.is_head(from) => {
                 node.version = version;
-                here.store();
-                here.send(from, Message::Held(version.number));
+                ctx.store();
+                ctx.send(from, Message::Held(version.number));
             }
             Message::Held(number) => {
                 if let Party::Node(backup) = from {
                     node.backed_up.insert(backup, number);
                 }
-                Self::release(node, here);
+                Self::release(node, ctx);
             }
             Message::Ask(_) | Message::Update(_) | Message::Answer(_) => {}
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::Answer(outcome) => Some(outcome),
             Message::Ask(_) | Message::Update(_) | Message::Held(_) => None,
         }
     }
 
-    fn reconfigured(&self, node: &mut Node, old: &Config, here: &mut Here<'_, Message>) {
-        if !here.config.is_head(here.me) {
+    fn reconfigured(&self, node: &mut Node, old: &Config, ctx: &mut Context<'_, Message>) {
+        if !ctx.config.is_head(ctx.me) {
             return;
         }
-        if !old.is_head(here.me) && self.flaw != Flaw::TakesOverSilently {
-            here.send_others(&Message::Update(node.version));
+        if !old.is_head(ctx.me) && self.flaw != Flaw::TakesOverSilently {
+            ctx.send_others(&Message::Update(node.version));
         }
-        Self::release(node, here);
+        Self::release(node, ctx);
     }
 
     fn value(node: &Node) -> Option<OpIndex> {
@@ -159,13 +160,13 @@ impl Protocol for PrimaryBackup {
 }
 
 pub(crate) fn claim() -> Claim {
-    const HASTY: PrimaryBackup = PrimaryBackup {
-        flaw: Flaw::AnswersBeforeBackups,
+    const RESPONDS_EARLY: PrimaryBackup = PrimaryBackup {
+        flaw: Flaw::RespondsBeforeBackups,
     };
-    const DIRTY: PrimaryBackup = PrimaryBackup {
+    const DIRTY_READS: PrimaryBackup = PrimaryBackup {
         flaw: Flaw::ReadsDoNotWait,
     };
-    const SILENT: PrimaryBackup = PrimaryBackup {
+    const SILENT_TAKEOVER: PrimaryBackup = PrimaryBackup {
         flaw: Flaw::TakesOverSilently,
     };
     Claim {
@@ -177,23 +178,23 @@ pub(crate) fn claim() -> Claim {
             keeps(&PRIMARY, Linearizable, "W|INM|RR", FAILOVER, 28_948),
             keeps(&PRIMARY, Linearizable, "W|RR", TWO_FAILOVERS, 6_728),
             keeps(&PRIMARY, Converges, "W|W", FAILOVER, 2_883),
-            breaks(&PRIMARY, ReadAfterWrite, "W|R", MISJUDGED),
+            breaks(&PRIMARY, ReadAfterWrite, "W|R", FALSE_SUSPICION),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "primary-answers-before-backups",
                 "the primary responds only when all backups hold the write",
-                breaks(&HASTY, Linearizable, "W|R", FAILOVER),
+                breaks(&RESPONDS_EARLY, Linearizable, "W|R", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "primary-reads-do-not-wait",
                 "a read waits until all backups hold the value that it read",
-                breaks(&DIRTY, Linearizable, "W|RR", FAILOVER),
+                breaks(&DIRTY_READS, Linearizable, "W|RR", FAILOVER),
             ),
-            lacks(
+            mutant(
                 "primary-takes-over-silently",
                 "a new primary brings the backups to its own state",
-                breaks(&SILENT, Converges, "W", FAILOVER),
+                breaks(&SILENT_TAKEOVER, Converges, "W", FAILOVER),
             ),
         ],
     }

@@ -1,23 +1,23 @@
 //! Read and write quorums.
 //!
-//! *Attiya, Bar-Noy, Dolev: Sharing Memory Robustly in Message-Passing Systems, JACM 42(1), 1995; with several
-//! writers as in Lynch, Shvartsman: Robust Emulation of Shared Memory Using Dynamic Quorum-Acknowledged Broadcasts, FTCS
-//! 1997.* Each copy has a tag. A write asks a majority for the newest tag and stores its value under a newer
-//! one at a majority. A read asks a majority, takes the newest value, and stores *that* at a majority before it returns:
-//! the write-back, without which a later read may miss it.
+//! *Attiya, Bar-Noy, Dolev: Sharing Memory Robustly in Message-Passing Systems, JACM 42(1), 1995; with several writers
+//! as in Lynch, Shvartsman: Robust Emulation of Shared Memory Using Dynamic Quorum-Acknowledged Broadcasts, FTCS 1997.*
+//! Each replica stores a value with a tag. A write queries a majority for the newest tag, and stores its value on a
+//! majority under a newer one. A read queries a majority, selects the newest value, and stores that value on a majority
+//! before it returns. Without this *write-back*, a later read may miss the value.
 //!
-//! Dynamo-like stores leave the write-back out, or do it after the answer, Garage among them. Reads then follow writes
-//! but not each other.
+//! Dynamo-style stores, including Garage, omit the write-back or perform it after the response. A read then observes
+//! all acknowledged writes, but may return an older value than an earlier read.
 
 use std::mem;
 
-use super::{breaks, keeps, lacks, large};
+use super::{breaks, keeps, large, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{Linearizable, MonotonicReads, ReadAfterWrite, Sequential};
-use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Here, Links, Membership, Nodes, Party, Protocol, Request};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{Conditions, Context, Links, Membership, Nodes, Party, Protocol, Request};
 
 /// The protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,7 +36,7 @@ enum Reads {
 enum Flaw {
     None,
     StoredBelowMajority,
-    AskedBelowMajority,
+    QueriedBelowMajority,
     NewestNotKept,
 }
 
@@ -52,31 +52,31 @@ pub struct Version {
     value: Option<OpIndex>,
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// What do you hold?
+    /// A request for the node's version.
     Query,
-    /// This.
+    /// The response to `Query`.
     Held(Version),
-    /// Hold this, unless you hold something newer.
+    /// A request to store this version, unless the node has a newer one.
     Store(Version),
-    /// It is, or something newer.
+    /// The confirmation that the node has the requested version or a newer one.
     Stored,
 }
 
-/// An operation. It remembers who answered, and the newest of what they said.
+/// An operation's state, including the nodes that responded in this phase and the newest version that they reported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client {
     request: Request,
     newest: Version,
-    answered: Nodes,
+    responded: Nodes,
     phase: Phase,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Phase {
-    Asking,
+    Querying,
     Storing(Outcome),
 }
 
@@ -85,7 +85,7 @@ impl Quorum {
         Quorum { reads, flaw }
     }
 
-    fn store(&self, client: &mut Client, here: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn store(&self, client: &mut Client, ctx: &mut Context<'_, Message>) -> Option<Outcome> {
         let (value, outcome) = client.request.apply(client.newest.value);
         let is_read = client.request.is_read();
         if is_read && self.reads == Reads::AtOnce {
@@ -96,16 +96,16 @@ impl Quorum {
             client.newest = Version { number, writer, value };
         }
         client.phase = Phase::Storing(outcome);
-        here.send_all(&Message::Store(client.newest));
+        ctx.send_all(&Message::Store(client.newest));
         None
     }
 
-    fn is_enough(&self, client: &Client, here: &Here<'_, Message>) -> bool {
+    fn is_enough(&self, client: &Client, ctx: &Context<'_, Message>) -> bool {
         let fewer = match (&client.phase, &self.flaw) {
-            (Phase::Asking, Flaw::AskedBelowMajority) | (Phase::Storing(_), Flaw::StoredBelowMajority) => 1,
-            (_, Flaw::None | Flaw::AskedBelowMajority | Flaw::StoredBelowMajority | Flaw::NewestNotKept) => 0,
+            (Phase::Querying, Flaw::QueriedBelowMajority) | (Phase::Storing(_), Flaw::StoredBelowMajority) => 1,
+            (_, Flaw::None | Flaw::QueriedBelowMajority | Flaw::StoredBelowMajority | Flaw::NewestNotKept) => 0,
         };
-        client.answered.count() >= here.config.majority() - fewer
+        client.responded.count() >= ctx.config.majority() - fewer
     }
 }
 
@@ -118,25 +118,25 @@ impl Protocol for Quorum {
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::NotOffered;
 
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) -> Client {
-        here.send_all(&Message::Query);
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Client {
+        ctx.send_all(&Message::Query);
         Client {
             request,
             newest: Version::default(),
-            answered: Nodes::default(),
-            phase: Phase::Asking,
+            responded: Nodes::default(),
+            phase: Phase::Querying,
         }
     }
 
-    fn serve(&self, node: &mut Version, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Version, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Query => here.send(from, Message::Held(*node)),
+            Message::Query => ctx.send(from, Message::Held(*node)),
             Message::Store(version) => {
                 if version > *node || self.flaw == Flaw::NewestNotKept {
                     *node = version;
-                    here.store();
+                    ctx.store();
                 }
-                here.send(from, Message::Stored);
+                ctx.send(from, Message::Stored);
             }
             Message::Held(_) | Message::Stored => {}
         }
@@ -147,23 +147,23 @@ impl Protocol for Quorum {
         client: &mut Client,
         from: Party,
         message: Message,
-        here: &mut Here<'_, Message>,
+        ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
         match (&client.phase, message) {
-            (Phase::Asking, Message::Held(version)) => client.newest = client.newest.max(version),
+            (Phase::Querying, Message::Held(version)) => client.newest = client.newest.max(version),
             (Phase::Storing(_), Message::Stored) => {}
             (
-                Phase::Asking | Phase::Storing(_),
+                Phase::Querying | Phase::Storing(_),
                 Message::Query | Message::Held(_) | Message::Store(_) | Message::Stored,
             ) => return None,
         }
-        client.answered.add(from);
-        if !self.is_enough(client, here) {
+        client.responded.add(from);
+        if !self.is_enough(client, ctx) {
             return None;
         }
-        client.answered = Nodes::default();
-        match mem::replace(&mut client.phase, Phase::Asking) {
-            Phase::Asking => self.store(client, here),
+        client.responded = Nodes::default();
+        match mem::replace(&mut client.phase, Phase::Querying) {
+            Phase::Querying => self.store(client, ctx),
             Phase::Storing(outcome) => Some(outcome),
         }
     }
@@ -178,54 +178,54 @@ impl Protocol for Quorum {
 }
 
 pub(crate) fn plain() -> Claim {
-    const SHORT: Quorum = Quorum::new(Reads::AtOnce, Flaw::AskedBelowMajority);
-    const OLDER: Quorum = Quorum::new(Reads::AtOnce, Flaw::NewestNotKept);
+    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::AtOnce, Flaw::QueriedBelowMajority);
+    const OVERWRITES_NEWER: Quorum = Quorum::new(Reads::AtOnce, Flaw::NewestNotKept);
     Claim {
         name: "quorums",
         sentence: "Read and write quorums without write-back: a read returns the last acknowledged write or a later one, \
              but may return an older value than an earlier read.",
         source: "DeCandia et al. 2007 (Dynamo); used by Garage",
         sizes: vec![
-            keeps(&PLAIN, ReadAfterWrite, "W|RR", CALM, 4_458),
-            large(keeps(&PLAIN, ReadAfterWrite, "W|W|R", CALM, 155_044)),
-            breaks(&PLAIN, MonotonicReads, "W|RR", CALM),
-            breaks(&PLAIN, Sequential, "W|RR", CALM),
+            keeps(&PLAIN, ReadAfterWrite, "W|RR", NO_CRASHES, 4_458),
+            large(keeps(&PLAIN, ReadAfterWrite, "W|W|R", NO_CRASHES, 155_044)),
+            breaks(&PLAIN, MonotonicReads, "W|RR", NO_CRASHES),
+            breaks(&PLAIN, Sequential, "W|RR", NO_CRASHES),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "quorums-asked-below-majority",
                 "a read queries a majority",
-                breaks(&SHORT, ReadAfterWrite, "W|R", CALM),
+                breaks(&BELOW_MAJORITY, ReadAfterWrite, "W|R", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "quorums-newest-not-kept",
                 "a node keeps the newest version that it was sent",
-                breaks(&OLDER, ReadAfterWrite, "W|W|R", CALM),
+                breaks(&OVERWRITES_NEWER, ReadAfterWrite, "W|W|R", NO_CRASHES),
             ),
         ],
     }
 }
 
 pub(crate) fn abd() -> Claim {
-    const SHORT: Quorum = Quorum::new(Reads::WrittenBack, Flaw::StoredBelowMajority);
+    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::WrittenBack, Flaw::StoredBelowMajority);
     Claim {
         name: "abd",
         sentence: "A register on majorities whose reads write back what they return is linearizable.",
         source: "Attiya, Bar-Noy, Dolev 1995; Lynch, Shvartsman 1997",
         sizes: vec![
-            keeps(&ABD, Linearizable, "W|RR", CALM, 9_682),
-            large(keeps(&ABD, Linearizable, "W|W|R", CALM, 330_221)),
+            keeps(&ABD, Linearizable, "W|RR", NO_CRASHES, 9_682),
+            large(keeps(&ABD, Linearizable, "W|W|R", NO_CRASHES, 330_221)),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "abd-without-write-back",
                 "a read writes back what it returns",
-                breaks(&PLAIN, Linearizable, "W|RR", CALM),
+                breaks(&PLAIN, Linearizable, "W|RR", NO_CRASHES),
             ),
-            lacks(
+            mutant(
                 "abd-stored-below-majority",
                 "a value is stored on a majority before the response",
-                breaks(&SHORT, Linearizable, "W|R", CALM),
+                breaks(&BELOW_MAJORITY, Linearizable, "W|R", NO_CRASHES),
             ),
         ],
     }

@@ -1,9 +1,11 @@
-//! Trellis' own register, beside the others.
+//! The Trellis register on the workbench, for comparison with the other protocols.
 //!
-//! Nothing of it is written here: nodes answer with `register::Cell::serve`, clients are the attempts of
-//! `trellis_spec::register`, as in the nodes of a cluster. `docs/design/register.md` tells the protocol and the claims
-//! that are checked in its own, much richer world: crashes of coordinators, impatience, restarts, layouts that change.
-//! Here it runs in the world of its competitors: an attempt gets one more stamp, clocks stand as operations are written.
+//! This module is only an adapter. As in a real cluster, nodes run `register::Cell::serve`, and clients run the
+//! attempts of `trellis_spec::register`. An operation can retry once with a new stamp, and clocks follow the order of
+//! the script.
+//!
+//! `docs/design/register.md` describes the protocol and its claims. Those are checked in a much richer world, with
+//! coordinator crashes, timeouts, restarts and layout changes.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -15,55 +17,60 @@ use trellis_spec::register::{Accepted, Audience, Cell, Fetch, Reply, Request, Wr
 use trellis_spec::stamp::Stamp;
 
 use super::causal::{KEEPS_WRITES, keeps_writes};
-use super::{breaks, keeps, lacks, large};
-use crate::operations::coordinator::{Answer, Call, Coordinator, Move, Outcome, Shared};
+use super::{breaks, keeps, large, mutant};
+use crate::operations::coordinator::{Call, CallReply, Coordinator, Move, Outcome, SharedCoordinator};
 use crate::operations::listing::Suspects;
-use crate::operations::operation::{Order, coordinator};
-use crate::operations::value::{Body, Cargo, Key, OpIndex, writer};
+use crate::operations::operation::{OperationSpec, coordinator};
+use crate::operations::value::{Body, Key, OpIndex, RowValue, writer};
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
-use crate::workbench::trial::CALM;
-use crate::workbench::{Conditions, Here, Links, Membership, Party, Protocol, State};
+use crate::workbench::trial::NO_CRASHES;
+use crate::workbench::{Conditions, Context, Links, Membership, Party, Protocol, State};
 use crate::worlds::rows::show::{show_answer, show_call, show_cell};
 
-/// The register under some rules.
+/// The register, with the guards that the rules `R` enable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Register<R>(PhantomData<R>);
 
-/// Stamps that an operation gets besides its first.
+/// The number of stamps that an operation can use after its first.
 const RETRIES_MAX: u8 = 1;
 
-/// A question or an answer of a round.
+/// A request or a reply, with the number of its round.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// To a node.
+    /// A request, for a node.
     Ask(u32, Call),
-    /// To a coordinator.
-    Answer(u32, Answer),
+    /// A reply, for a coordinator.
+    Answer(u32, CallReply),
 }
 
 /// An operation at its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Client {
-    attempt: Shared,
+    attempt: SharedCoordinator,
     op: OpIndex,
     retries: u8,
 }
 
 impl Client {
-    fn go_on(&mut self, attempt: &mut dyn Coordinator, step: Move, here: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn advance(
+        &mut self,
+        attempt: &mut dyn Coordinator,
+        step: Move,
+        ctx: &mut Context<'_, Message>,
+    ) -> Option<Outcome> {
         match step {
             Move::Ask { round, audience, call } => {
                 match audience {
-                    Audience::All => here.send_all(&Message::Ask(round, call)),
-                    Audience::One(node) => here.send(Party::Node(node.0 as u8), Message::Ask(round, call)),
+                    Audience::All => ctx.send_all(&Message::Ask(round, call)),
+                    Audience::One(node) => ctx.send(Party::Node(node.0 as u8), Message::Ask(round, call)),
                 }
                 None
             }
             Move::Stamp { above, .. } if self.retries < RETRIES_MAX => {
                 self.retries += 1;
                 let step = attempt.stamped(Stamp::new(above.time + 1, u64::from(self.op.0) + 1));
-                self.go_on(attempt, step, here)
+                self.advance(attempt, step, ctx)
             }
             Move::Stamp { .. } => Some(attempt.on_deadline().0),
             Move::Done(outcome) => Some(outcome),
@@ -72,34 +79,35 @@ impl Client {
     }
 }
 
-/// Asks all nodes; the nearest for all that it holds, the others for heads, as nodes do.
-fn ask_first(round: u32, call: Call, here: &mut Here<'_, Message>) {
-    for member in &here.config.members {
+/// Sends the first request to all nodes. As in a real cluster, a read fetches the complete row from the nearest node,
+/// and only the metadata from the others.
+fn send_first_request(round: u32, call: Call, ctx: &mut Context<'_, Message>) {
+    for member in &ctx.config.members {
         let call = match &call {
-            Call::Row(key, Request::Read(_)) if *member != here.nearest => Call::Row(*key, Request::Read(Fetch::Head)),
+            Call::Row(key, Request::Read(_)) if *member != ctx.nearest => Call::Row(*key, Request::Read(Fetch::Head)),
             call @ (Call::Row(..) | Call::Scan(_) | Call::Pull(_)) => call.clone(),
         };
-        here.send(Party::Node(*member), Message::Ask(round, call));
+        ctx.send(Party::Node(*member), Message::Ask(round, call));
     }
 }
 
-/// Is there a body in what a node holds?
-fn has_body(held: Option<&Accepted<Cargo>>) -> bool {
-    held.is_some_and(|held| matches!(held.content.live(), Some(Cargo::Object(_, Body::Here))))
+/// Whether an accepted value includes an object's body.
+fn has_body(held: Option<&Accepted<RowValue>>) -> bool {
+    held.is_some_and(|held| matches!(held.content.live(), Some(RowValue::Object(_, Body::Here))))
 }
 
 impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     type Message = Message;
-    type Node = Cell<Cargo>;
+    type Node = Cell<RowValue>;
     type Client = Client;
 
     const LINKS: Links = Links::Unordered;
     const MEMBERSHIP: Membership = Membership::Fixed;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    fn begin(&self, request: crate::workbench::Request, here: &mut Here<'_, Message>) -> Client {
+    fn begin(&self, request: crate::workbench::Request, ctx: &mut Context<'_, Message>) -> Client {
         const GAP: u64 = 100;
-        let order = Order {
+        let order = OperationSpec {
             kind: request.kind,
             key: Key(0),
             author: request.op,
@@ -110,29 +118,29 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             skips: false,
             matching: None,
         };
-        let members = here.config.members.iter().map(|member| NodeId(u64::from(*member)));
+        let members = ctx.config.members.iter().map(|member| NodeId(u64::from(*member)));
         let mut attempt = coordinator::<R>(&order, ReplicaSets::new(vec![members.collect()]));
         let clock = (u64::from(request.op.0) + 1) * GAP;
         let step = attempt.start(Stamp::new(clock, u64::from(request.op.0) + 1));
-        let (round, _, call) = step.into_question().expect("every operation begins with a question");
-        ask_first(round, call, here);
+        let (round, _, call) = step.into_question().expect("every operation starts with a request");
+        send_first_request(round, call, ctx);
         Client {
-            attempt: Shared::from(attempt),
+            attempt: SharedCoordinator::from(attempt),
             op: request.op,
             retries: 0,
         }
     }
 
-    fn serve(&self, node: &mut Self::Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Self::Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         let Message::Ask(round, Call::Row(_, request)) = message else {
             return;
         };
         let served = node.serve::<R>(Stamp::ZERO, &request);
         if let Some(changed) = served.changed {
             *node = changed;
-            here.store();
+            ctx.store();
         }
-        here.send(from, Message::Answer(round, Answer::Row(served.reply)));
+        ctx.send(from, Message::Answer(round, CallReply::Row(served.reply)));
     }
 
     fn hear(
@@ -140,15 +148,15 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
         client: &mut Client,
         from: Party,
         message: Message,
-        here: &mut Here<'_, Message>,
+        ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
         let (Message::Answer(round, answer), Party::Node(node)) = (message, from) else {
             return None;
         };
         let mut attempt = client.attempt.fork();
         let step = attempt.on_answer(round, NodeId(u64::from(node)), answer);
-        let outcome = client.go_on(&mut *attempt, step, here);
-        client.attempt = Shared::from(attempt);
+        let outcome = client.advance(&mut *attempt, step, ctx);
+        client.attempt = SharedCoordinator::from(attempt);
         outcome
     }
 
@@ -162,12 +170,12 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
                 Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => has_body(Some(new)),
                 Request::Read(_) | Request::Prepare { .. } => false,
             },
-            Message::Answer(_, Answer::Row(reply)) => match reply {
+            Message::Answer(_, CallReply::Row(reply)) => match reply {
                 Reply::Row { accepted, .. } | Reply::Promise { accepted, .. } => has_body(accepted.as_ref()),
                 Reply::Accept | Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => false,
             },
             Message::Ask(_, Call::Scan(_) | Call::Pull(_)) => false,
-            Message::Answer(_, Answer::Scanned(_) | Answer::Pulled(_) | Answer::Refused(_)) => false,
+            Message::Answer(_, CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_)) => false,
         };
         usize::from(carries)
     }
@@ -187,7 +195,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
         vec![("row".to_owned(), show_cell(node))]
     }
 
-    /// What it asks is seen from what it sent.
+    /// Shows only whether the operation has retried, because its messages already show its request.
     fn show_client(client: &Client) -> String {
         match client.retries {
             0 => String::new(),
@@ -196,7 +204,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     }
 }
 
-/// The rules without a guard that reads need.
+/// The rules without the write-back of reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct NoWriteBack;
 
@@ -208,22 +216,22 @@ impl Rules for NoWriteBack {
 
 pub(crate) fn claim() -> Claim {
     const SOUND: Register<Sound> = Register(PhantomData);
-    const BRIEF: Register<NoWriteBack> = Register(PhantomData);
+    const NO_WRITE_BACK: Register<NoWriteBack> = Register(PhantomData);
     Claim {
         name: "trellis",
         sentence: "The Trellis register is also linearizable in the workbench model of the other protocols, including \
              conditional writes.",
         source: "docs/design/register.md; its own claims are C1 to C5",
         sizes: vec![
-            keeps(&SOUND, Linearizable, "W|RR", CALM, 16_460),
-            keeps(&SOUND, Linearizable, "W|INM", CALM, 5_971),
-            large(keeps(&SOUND, Linearizable, "INM|INM", CALM, 172_221)),
-            breaks(&SOUND, KEEPS_WRITES, "W;W;R", CALM),
+            keeps(&SOUND, Linearizable, "W|RR", NO_CRASHES, 16_460),
+            keeps(&SOUND, Linearizable, "W|INM", NO_CRASHES, 5_971),
+            large(keeps(&SOUND, Linearizable, "INM|INM", NO_CRASHES, 172_221)),
+            breaks(&SOUND, KEEPS_WRITES, "W;W;R", NO_CRASHES),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "trellis-no-write-back",
             "a read writes back a value that was not reported by a majority",
-            breaks(&BRIEF, Linearizable, "W|RR", CALM),
+            breaks(&NO_WRITE_BACK, Linearizable, "W|RR", NO_CRASHES),
         )],
     }
 }

@@ -1,27 +1,28 @@
-//! Elastic replication in a ring: shards that decide on each other's configurations.
+//! Elastic replication in a ring of shards that manage each other's configurations.
 //!
-//! The second idea of *Abu-Libdeh, van Renesse, Vigfusson* 2013 (the first is [`super::elastic`]): no service stands
-//! outside. The configuration of a shard is a register of another shard, its *sequencer*; the configuration of that one is
-//! a register of the next, and so on around a ring. All registers are replicated as `elastic.rs` has it.
+//! This is the second idea of *Abu-Libdeh, van Renesse, Vigfusson* 2013, and it needs no external configuration
+//! service. The configuration of each shard is stored in a register of another shard, its *sequencer*, and so on around
+//! a ring. All registers are replicated as in [`super::elastic`].
 //!
-//! Who orders a shard watches the shard that it sequences, and writes a configuration without those whom it suspects. When
-//! all replicas of the sequencer have it, it counts, and its members are told: they are wedged out of the old one, and the
-//! new one inherits what they have. Suspicions may be wrong, and nodes may have different ones.
+//! The orderer of a shard monitors the next shard, and writes a configuration without the nodes that it suspects. That
+//! configuration commits when all replicas of the sequencer have it. Its members are then notified, which wedges them
+//! in the old configuration, and the new one inherits their history. Suspicions may be wrong, and may differ between
+//! nodes.
 //!
-//! Here a shard has two replicas, shard 0 on nodes 0 and 1, shard 1 on nodes 1 and 2, shard 2 on nodes 2 and 0. Clients
-//! have their register in shard 0. What the ring cannot do is begin from nothing: a shard that lacks a replica decides only
-//! after its own sequencer did. One of them must be whole, or all stay as they are.
+//! In this model, a shard has two replicas: shard 0 is on nodes 0 and 1, shard 1 on nodes 1 and 2, and shard 2 on nodes
+//! 2 and 0. The clients' register is in shard 0. A shard with a failed replica can commit nothing until its own
+//! sequencer has reconfigured it. At least one shard must therefore be intact, or none can be reconfigured.
 
 use super::elastic::{self, ELASTIC, Elastic};
-use super::{breaks, keeps, lacks, large};
+use super::{breaks, keeps, large, mutant};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::{self, Linearizable};
 use crate::workbench::show::{fields, words};
-use crate::workbench::trial::{FAILOVER, MISJUDGED, MISJUDGED_BOTH};
-use crate::workbench::{Conditions, Config, Here, Links, Membership, Nodes, Party, Protocol, Request, State};
+use crate::workbench::trial::{FAILOVER, FALSE_SUSPICION, TWO_SUSPICIONS};
+use crate::workbench::{Conditions, Config, Context, Links, Membership, Nodes, Party, Protocol, Request, State};
 
 const NODES: u8 = 3;
 
@@ -29,17 +30,17 @@ const NODES: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ring {
     shards: u8,
-    /// How a shard decides on the next one's configuration.
+    /// The protocol of the register that holds the next shard's configuration.
     sequencer: Elastic,
     inheritance: Inheritance,
 }
 
-/// What becomes of a decision that was under way when the sequencer itself got a new configuration?
+/// The handling of a decision that was in progress when the sequencer itself was reconfigured.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Inheritance {
     Finished,
-    /// A flaw.
-    Left,
+    /// The decision is abandoned. This is a mutant.
+    Abandoned,
 }
 
 /// Two shards, each the sequencer of the other.
@@ -55,27 +56,28 @@ const fn sequenced(shards: u8, sequencer: Elastic) -> Ring {
     }
 }
 
-/// What a node keeps of each shard that it is a member of.
+/// A node's replica of each shard. Only those of the shards that it belongs to are used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node([Replica; NODES as usize]);
 
 /// A replica of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Replica {
-    gone: Gone,
+    removed: Removed,
     clients: elastic::Node,
     next: elastic::Node,
 }
 
-/// A configuration of a shard, told by who is not in it any more, as bits.
-type Gone = u8;
+/// A configuration of a shard, represented as a bit mask of the nodes that were removed from it.
+type Removed = u8;
 
 /// A register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Register {
-    /// The clients', in this shard.
+    /// The clients' register in this shard.
     Clients(u8),
-    /// The next shard's configuration, in this shard. Its values are named by [`Gone`].
+    /// The register in this shard that holds the next shard's configuration. Each value is the bit mask of the removed
+    /// nodes, stored as an [`OpIndex`].
     Next(u8),
 }
 
@@ -87,124 +89,126 @@ impl Register {
     }
 }
 
-/// What is sent.
+/// A message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// About a register, under a configuration of its shard.
-    About(Register, Gone, elastic::Message),
-    /// To its members: this is the configuration of a shard.
-    Decided(u8, Gone),
+    /// A message for a register, sent under this configuration of the register's shard.
+    About(Register, Removed, elastic::Message),
+    /// A shard and its committed configuration, for the members of that configuration.
+    Decided(u8, Removed),
 }
 
 impl Ring {
-    /// Who orders a shard has the next one go on without those whom it suspects, as long as somebody is left.
-    fn sequence(&self, node: &mut Node, shard: u8, here: &mut Here<'_, Message>) {
+    /// On the orderer of `shard`: proposes to remove the suspected nodes from the next shard, unless no member would
+    /// remain.
+    fn sequence(&self, node: &mut Node, shard: u8, ctx: &mut Context<'_, Message>) {
         let replica = &node.0[usize::from(shard)];
-        let under = replica.gone;
+        let under = replica.removed;
         let next = (shard + 1) % self.shards;
         let decided = Elastic::value(&replica.next).map_or(0, |name| name.0);
-        let is_trusted = |member: u8| Party::Node(member) == here.me || here.config.members.contains(&member);
+        let is_trusted = |member: u8| Party::Node(member) == ctx.me || ctx.config.members.contains(&member);
         let suspects = config(next, decided)
             .members
             .into_iter()
             .filter(|member| !is_trusted(*member));
-        let gone = decided | suspects.map(|member| 1 << member).sum::<Gone>();
-        let leaves_somebody = !config(next, gone).members.is_empty();
-        if config(shard, under).is_head(here.me) && gone != 0 && leaves_somebody {
+        let removed = decided | suspects.map(|member| 1 << member).sum::<Removed>();
+        let leaves_a_member = !config(next, removed).members.is_empty();
+        if config(shard, under).is_head(ctx.me) && removed != 0 && leaves_a_member {
             let request = Request {
-                op: OpIndex(gone),
+                op: OpIndex(removed),
                 kind: Kind::Write,
             };
-            self.at(node, Register::Next(shard), under, here, |elastic, kept, here| {
-                elastic.serve(kept, here.me, elastic::Message::Ask(request), here);
+            self.run_on_register(node, Register::Next(shard), under, ctx, |elastic, kept, ctx| {
+                elastic.serve(kept, ctx.me, elastic::Message::Ask(request), ctx);
             });
         }
     }
 
-    /// A node hears of a configuration of a shard.
-    fn enter(&self, node: &mut Node, shard: u8, gone: Gone, here: &mut Here<'_, Message>) {
+    /// Adopts a configuration of a shard, if it is newer than the one that the node knows.
+    fn enter(&self, node: &mut Node, shard: u8, removed: Removed, ctx: &mut Context<'_, Message>) {
         let replica = &mut node.0[usize::from(shard)];
-        let old = config(shard, replica.gone);
-        if epoch(gone) <= old.epoch {
+        let old = config(shard, replica.removed);
+        if epoch(removed) <= old.epoch {
             return;
         }
-        replica.gone = gone;
+        replica.removed = removed;
         for register in [Register::Clients(shard), Register::Next(shard)] {
-            self.at(node, register, gone, here, |elastic, kept, here| {
-                elastic.reconfigured(kept, &old, here);
+            self.run_on_register(node, register, removed, ctx, |elastic, kept, ctx| {
+                elastic.reconfigured(kept, &old, ctx);
             });
         }
         if self.inheritance == Inheritance::Finished {
-            self.sequence(node, shard, here);
+            self.sequence(node, shard, ctx);
         }
     }
 
-    /// Does something at a register, for a message that was sent `under` a configuration of its shard.
-    fn at(
+    /// Runs a handler on a register, for a message that was sent under the configuration `under` of its shard.
+    fn run_on_register(
         &self,
         node: &mut Node,
         register: Register,
-        under: Gone,
-        here: &mut Here<'_, Message>,
-        handler: impl FnOnce(&Elastic, &mut elastic::Node, &mut Here<'_, elastic::Message>),
+        under: Removed,
+        ctx: &mut Context<'_, Message>,
+        handler: impl FnOnce(&Elastic, &mut elastic::Node, &mut Context<'_, elastic::Message>),
     ) {
         let replica = &mut node.0[usize::from(register.shard())];
-        let config = config(register.shard(), replica.gone);
-        let mut inner = Here::new(here.me, &config, epoch(under), here.nearest);
+        let config = config(register.shard(), replica.removed);
+        let mut inner = Context::new(ctx.me, &config, epoch(under), ctx.nearest);
         match register {
             Register::Clients(_) => handler(&ELASTIC, &mut replica.clients, &mut inner),
             Register::Next(_) => handler(&self.sequencer, &mut replica.next, &mut inner),
         }
-        let gone = replica.gone;
-        here.absorb(inner, |here, sent| match (register, sent.to) {
-            (Register::Next(shard), Party::Client(name)) => self.announce((shard + 1) % self.shards, name.0, here),
+        let removed = replica.removed;
+        ctx.absorb(inner, |ctx, sent| match (register, sent.to) {
+            (Register::Next(shard), Party::Client(name)) => self.announce((shard + 1) % self.shards, name.0, ctx),
             (Register::Next(_), Party::Node(_)) | (Register::Clients(_), _) => {
-                // Only a flawed replica speaks for another configuration than its own.
-                let speaks_for = if sent.epoch == config.epoch { gone } else { under };
-                send(here, sent.to, Message::About(register, speaks_for, sent.message));
+                // Only a mutant sends messages under another configuration than its own.
+                let speaks_for = if sent.epoch == config.epoch { removed } else { under };
+                send(ctx, sent.to, Message::About(register, speaks_for, sent.message));
             }
         });
     }
 
-    fn announce(&self, shard: u8, gone: Gone, here: &mut Here<'_, Message>) {
-        for member in config(shard, gone).members {
-            send(here, Party::Node(member), Message::Decided(shard, gone));
+    fn announce(&self, shard: u8, removed: Removed, ctx: &mut Context<'_, Message>) {
+        for member in config(shard, removed).members {
+            send(ctx, Party::Node(member), Message::Decided(shard, removed));
         }
     }
 }
 
-fn config(shard: u8, gone: Gone) -> Config {
+fn config(shard: u8, removed: Removed) -> Config {
     let members = [shard, (shard + 1) % NODES].into_iter();
     Config {
-        epoch: epoch(gone),
-        members: members.filter(|member| gone & (1 << member) == 0).collect(),
+        epoch: epoch(removed),
+        members: members.filter(|member| removed & (1 << member) == 0).collect(),
     }
 }
 
-fn epoch(gone: Gone) -> u8 {
-    gone.count_ones() as u8
+fn epoch(removed: Removed) -> u8 {
+    removed.count_ones() as u8
 }
 
-/// To be said behind a shard.
-fn without(gone: Gone) -> String {
-    match gone {
+/// Describes a configuration, as a suffix for the shard's name.
+fn without(removed: Removed) -> String {
+    match removed {
         0 => String::new(),
-        _ => format!(" without {}", words(&Nodes(gone))),
+        _ => format!(" without {}", words(&Nodes(removed))),
     }
 }
 
-/// What was said of a register whose values are named by [`Gone`].
-fn named(said: String) -> String {
+/// Replaces the operation numbers in the description of a configuration register with the configurations that they
+/// encode.
+fn name_configurations(text: String) -> String {
     let names = 1..1 << NODES;
-    names.fold(said, |said, gone| {
-        said.replace(&format!("#{gone}"), without(gone).trim_start())
+    names.fold(text, |text, removed| {
+        text.replace(&format!("#{removed}"), without(removed).trim_start())
     })
 }
 
-/// Suspicions do not travel with messages: each node has its own.
-fn send(here: &mut Here<'_, Message>, to: Party, message: Message) {
-    here.speaks_for = 0;
-    here.send(to, message);
+/// Sends a message under epoch 0, so that it does not spread the sender's suspicions.
+fn send(ctx: &mut Context<'_, Message>, to: Party, message: Message) {
+    ctx.speaks_for = 0;
+    ctx.send(to, message);
 }
 
 impl Protocol for Ring {
@@ -216,42 +220,42 @@ impl Protocol for Ring {
     const MEMBERSHIP: Membership = Membership::Shards;
     const CONDITIONS: Conditions = Conditions::Offered;
 
-    /// Asks the first replica that it does not suspect, or the last one.
-    fn begin(&self, request: Request, here: &mut Here<'_, Message>) {
+    /// Sends the request to the first replica that the client does not suspect, or else to the last replica.
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let shard = config(0, 0);
-        let trusted = shard.members.iter().find(|member| here.config.members.contains(member));
+        let trusted = shard.members.iter().find(|member| ctx.config.members.contains(member));
         let orderer = trusted.copied().unwrap_or(shard.tail());
         let message = elastic::Message::Ask(request);
         send(
-            here,
+            ctx,
             Party::Node(orderer),
             Message::About(Register::Clients(0), 0, message),
         );
     }
 
-    fn serve(&self, node: &mut Node, from: Party, message: Message, here: &mut Here<'_, Message>) {
+    fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::About(register, gone, message) => {
-                self.enter(node, register.shard(), gone, here);
-                self.at(node, register, gone, here, |elastic, kept, here| {
-                    elastic.serve(kept, from, message, here);
+            Message::About(register, removed, message) => {
+                self.enter(node, register.shard(), removed, ctx);
+                self.run_on_register(node, register, removed, ctx, |elastic, kept, ctx| {
+                    elastic.serve(kept, from, message, ctx);
                 });
             }
-            Message::Decided(shard, gone) => self.enter(node, shard, gone, here),
+            Message::Decided(shard, removed) => self.enter(node, shard, removed, ctx),
         }
     }
 
-    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Here<'_, Message>) -> Option<Outcome> {
+    fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
             Message::About(_, _, elastic::Message::Answer(outcome)) => Some(outcome),
             Message::About(..) | Message::Decided(..) => None,
         }
     }
 
-    /// A node suspects somebody.
-    fn reconfigured(&self, node: &mut Node, _: &Config, here: &mut Here<'_, Message>) {
+    /// Handles a new suspicion.
+    fn reconfigured(&self, node: &mut Node, _: &Config, ctx: &mut Context<'_, Message>) {
         for shard in 0..self.shards {
-            self.sequence(node, shard, here);
+            self.sequence(node, shard, ctx);
         }
     }
 
@@ -266,35 +270,35 @@ impl Protocol for Ring {
         }
     }
 
-    /// Where all who live know of all who crashed, and nothing is under way, no shard has a member that crashed.
+    /// Once all live nodes know of all crashes and nothing is in flight, no shard has a crashed member.
     fn invariant(&self, state: &State<Self>) -> bool {
         let living = || state.nodes.iter().flatten();
         let newest = state.newest();
-        let is_told = living().count() == newest.members.len() && living().all(|node| node.epoch == newest.epoch);
-        let is_whole = |shard: u8| {
-            let known = living().map(|node| node.kept.0[usize::from(shard)].gone);
-            let gone = known.max_by_key(|gone| epoch(*gone)).unwrap_or(0);
-            config(shard, gone)
+        let is_informed = living().count() == newest.members.len() && living().all(|node| node.epoch == newest.epoch);
+        let is_intact = |shard: u8| {
+            let known = living().map(|node| node.kept.0[usize::from(shard)].removed);
+            let removed = known.max_by_key(|removed| epoch(*removed)).unwrap_or(0);
+            config(shard, removed)
                 .members
                 .iter()
                 .all(|member| newest.members.contains(member))
         };
-        !is_told || !state.flight.is_empty() || (0..self.shards).all(is_whole)
+        !is_informed || !state.flight.is_empty() || (0..self.shards).all(is_intact)
     }
 
     fn show_message(message: &Message) -> String {
         match message {
-            Message::About(Register::Clients(shard), gone, message) => {
-                format!("shard {shard}{}: {}", without(*gone), words(message))
+            Message::About(Register::Clients(shard), removed, message) => {
+                format!("shard {shard}{}: {}", without(*removed), words(message))
             }
-            Message::About(Register::Next(shard), gone, message) => {
+            Message::About(Register::Next(shard), removed, message) => {
                 format!(
                     "shard {shard}{} for the next: {}",
-                    without(*gone),
-                    named(words(message))
+                    without(*removed),
+                    name_configurations(words(message))
                 )
             }
-            Message::Decided(shard, gone) => format!("shard {shard} continues{}", without(*gone)),
+            Message::Decided(shard, removed) => format!("shard {shard} continues{}", without(*removed)),
         }
     }
 
@@ -302,10 +306,10 @@ impl Protocol for Ring {
         let shards = node.0.iter().enumerate().map(|(shard, replica)| {
             let clients = fields(&replica.clients).into_iter();
             let next = fields(&replica.next).into_iter();
-            let next = next.map(|(name, words)| (format!("next {name}"), named(words)));
+            let next = next.map(|(name, words)| (format!("next {name}"), name_configurations(words)));
             let kept = clients.chain(next).filter(|(_, words)| !words.is_empty());
             let kept = kept.map(|(name, words)| format!("; {name} {words}"));
-            let shown = without(replica.gone) + &kept.collect::<String>();
+            let shown = without(replica.removed) + &kept.collect::<String>();
             (
                 format!("shard {shard}"),
                 shown.trim_start_matches([';', ' ']).to_owned(),
@@ -318,9 +322,9 @@ impl Protocol for Ring {
 const RECOVERS: Guarantee = Guarantee::Invariant("crashed nodes are removed");
 
 pub(crate) fn pair() -> Claim {
-    const FEWER: Ring = sequenced(2, elastic::FEWER);
-    const FRESH: Ring = sequenced(2, elastic::FRESH);
-    const OPEN: Ring = sequenced(2, elastic::OPEN);
+    const ALL_BUT_ONE: Ring = sequenced(2, elastic::ALL_BUT_ONE);
+    const NOT_INHERITED: Ring = sequenced(2, elastic::NOT_INHERITED);
+    const NOT_WEDGED: Ring = sequenced(2, elastic::NOT_WEDGED);
     Claim {
         name: "elastic-pair",
         sentence: "Two shards that manage each other's configurations need no configuration service, and the register in \
@@ -329,34 +333,34 @@ pub(crate) fn pair() -> Claim {
         source: "Abu-Libdeh, van Renesse, Vigfusson 2013",
         sizes: vec![
             keeps(&PAIR, Linearizable, "W|RR", FAILOVER, 4_933),
-            keeps(&PAIR, Linearizable, "W|RR", MISJUDGED, 15_224),
-            keeps(&PAIR, Linearizable, "W|INM", MISJUDGED, 6_137),
-            large(keeps(&PAIR, Linearizable, "W|R", MISJUDGED_BOTH, 239_703)),
+            keeps(&PAIR, Linearizable, "W|RR", FALSE_SUSPICION, 15_224),
+            keeps(&PAIR, Linearizable, "W|INM", FALSE_SUSPICION, 6_137),
+            large(keeps(&PAIR, Linearizable, "W|R", TWO_SUSPICIONS, 239_703)),
             breaks(&PAIR, RECOVERS, "W", FAILOVER),
         ],
         mutants: vec![
-            lacks(
+            mutant(
                 "pair-decides-without-all",
                 "a configuration commits when all replicas of the sequencer have it",
-                breaks(&FEWER, Linearizable, "W|INM", MISJUDGED_BOTH),
+                breaks(&ALL_BUT_ONE, Linearizable, "W|INM", TWO_SUSPICIONS),
             ),
-            lacks(
+            mutant(
                 "pair-decides-while-wedged",
                 "a replica that was wedged out of the sequencer takes no part in its decisions",
-                breaks(&OPEN, Linearizable, "W|INM", MISJUDGED_BOTH),
+                breaks(&NOT_WEDGED, Linearizable, "W|INM", TWO_SUSPICIONS),
             ),
-            lacks(
+            mutant(
                 "pair-decides-afresh",
                 "the sequencer's next configuration inherits earlier decisions",
-                breaks(&FRESH, Linearizable, "W|INM", MISJUDGED_BOTH),
+                breaks(&NOT_INHERITED, Linearizable, "W|INM", TWO_SUSPICIONS),
             ),
         ],
     }
 }
 
 pub(crate) fn ring() -> Claim {
-    const LEFT: Ring = Ring {
-        inheritance: Inheritance::Left,
+    const ABANDONS_DECISION: Ring = Ring {
+        inheritance: Inheritance::Abandoned,
         ..RING
     };
     Claim {
@@ -366,13 +370,13 @@ pub(crate) fn ring() -> Claim {
         source: "Abu-Libdeh, van Renesse, Vigfusson 2013",
         sizes: vec![
             keeps(&RING, Linearizable, "W|RR", FAILOVER, 7_067),
-            keeps(&RING, Linearizable, "W|R", MISJUDGED, 16_687),
+            keeps(&RING, Linearizable, "W|R", FALSE_SUSPICION, 16_687),
             keeps(&RING, RECOVERS, "W|W", FAILOVER, 2_954),
         ],
-        mutants: vec![lacks(
+        mutants: vec![mutant(
             "ring-decision-left",
             "the node that orders a sequencer's next configuration completes its pending decisions",
-            breaks(&LEFT, RECOVERS, "W", FAILOVER),
+            breaks(&ABANDONS_DECISION, RECOVERS, "W", FAILOVER),
         )],
     }
 }

@@ -1,4 +1,4 @@
-//! Searching a world.
+//! Search strategies, and the reports that they produce.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -7,35 +7,35 @@ use stateright::{Checker, HasDiscoveries, Model, Path, Property, UniformChooser}
 
 use super::engine::{self, Found, Violation};
 
-/// How a world is searched.
+/// A strategy for searching the states of a world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Search {
     /// Every state, depth first.
     Exhaustive,
-    /// The nearest states first, and a shortest counterexample; at most about so many.
+    /// Breadth first, up to about this number of states. It finds short counterexamples.
     Nearest(usize),
-    /// Random walks from this seed, until about so many states were met. Stops early where nothing is wrong but by
-    /// chance.
+    /// Uniformly random walks, until a violation is found or about `states` states were visited.
     Walks {
-        /// Where randomness starts.
+        /// The seed of the random number generator.
         seed: u64,
-        /// How many states, counting repeated ones.
+        /// The number of states to visit, counting repeats.
         states: usize,
     },
-    /// Random walks from this seed in which layouts move on faster than messages get lost.
+    /// Random walks with weighted actions. In the world of rows, they favour layout changes over message loss.
     Biased {
-        /// Where randomness starts.
+        /// The seed of the random number generator.
         seed: u64,
-        /// How many walks, each until nothing can happen any more or for 160 steps.
+        /// The number of walks. In the world of rows, each ends in a terminal state or after 160 steps.
         walks: usize,
     },
-    /// Every state that [strides](crate::worlds::rows::search) of single steps lead to, nearest first.
+    /// Every state that is reachable in [strides](crate::worlds::rows::search), which merge single steps. Breadth
+    /// first.
     Strides,
-    /// The nearest so many states, with the [`engine`] of this crate, which keeps all of them in memory.
+    /// Breadth first, up to this number of states, with the built-in [`engine`]. It keeps all states in memory.
     Plain(usize),
 }
 
-/// Who searches.
+/// The implementation that runs a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Engine {
     /// Stateright's checkers.
@@ -45,7 +45,7 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// The same search by this engine.
+    /// Returns the equivalent of `search` on this engine.
     pub fn of(self, search: Search) -> Search {
         match (self, search) {
             (Engine::Own, Search::Exhaustive) => Search::Plain(usize::MAX),
@@ -56,34 +56,34 @@ impl Engine {
     }
 }
 
-/// What a search found.
+/// The result of a search. `W` represents a counterexample.
 #[derive(Debug)]
 pub struct Report<W> {
-    /// Different states met.
+    /// The number of distinct states.
     pub unique: usize,
-    /// States met, counting repeated ones.
+    /// The number of visited states, counting repeats.
     pub met: usize,
-    /// Longest way walked.
+    /// The length of the longest path explored.
     pub depth: usize,
-    /// What went wrong, if anything.
+    /// The violation, if one was found.
     pub failure: Option<Failure<W>>,
-    /// What should have happened somewhere and did not.
+    /// The `sometimes` properties that held in no visited state.
     pub never: Vec<&'static str>,
-    /// Was every state met?
+    /// Whether every reachable state was visited.
     pub complete: bool,
 }
 
-/// A property that does not hold.
+/// A violated property.
 #[derive(Debug)]
 pub struct Failure<W> {
-    /// Its name.
+    /// The name of the property.
     pub property: &'static str,
-    /// The way to where it does not.
+    /// The counterexample: a path to a state that violates the property.
     pub way: W,
 }
 
 impl<W> Report<W> {
-    /// The same, with the way to a failure as something else.
+    /// Converts the counterexample, if there is one, to another representation.
     pub fn map<V>(self, way: impl FnOnce(W) -> V) -> Report<V> {
         let Report {
             unique,
@@ -130,8 +130,9 @@ impl<W> Report<W> {
     }
 }
 
-/// Searches any model; `way` makes of a path to a failure what is reported. Nothing moves here that a walk would have
-/// to be biased to.
+/// Searches any model. `way` converts the path of a counterexample for the report.
+///
+/// A generic model has no weights for its actions, so [`Search::Biased`] takes uniformly random walks.
 pub(crate) fn explore<M, W>(model: M, search: Search, way: impl Fn(Path<M::State, M::Action>) -> W) -> Report<W>
 where
     M: Model + Send + Sync + 'static,
@@ -163,7 +164,7 @@ where
     }
 }
 
-/// What the engine of this crate found; a way to a failure is walked again, step by step.
+/// Converts a result of the built-in engine into a report. A counterexample is replayed to obtain its path.
 fn plain<M: Model, W>(
     model: &M,
     found: Found<M::State, M::Action>,
@@ -178,7 +179,7 @@ where
                       start,
                       actions,
                   }| {
-        let path = Path::from_actions(model, start, &actions).expect("it was walked");
+        let path = Path::from_actions(model, start, &actions).expect("the engine found this path");
         Failure {
             property,
             way: way(path),
@@ -194,11 +195,11 @@ where
     }
 }
 
-/// A small generator of random numbers (SplitMix64): the same seed walks the same way everywhere.
-pub(crate) struct Dice(pub(crate) u64);
+/// A SplitMix64 random number generator. A seed produces the same walks on every platform.
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
-    fn roll(&mut self) -> u64 {
+impl Rng {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -206,7 +207,7 @@ impl Dice {
     }
 
     pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.roll() % end.max(1)
+        self.next_u64() % end.max(1)
     }
 }
 

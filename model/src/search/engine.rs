@@ -1,61 +1,61 @@
-//! A second search, small enough to be read at one sitting: every state of a model, nearest first.
+//! A second, deliberately small search engine, which visits every state of a model breadth first.
 //!
-//! That a claim holds is no better than the search that says so. This one shares nothing with stateright's checkers but
-//! the trait [`Model`], and counts what they count, so that both can be compared number by number:
+//! A verified claim is only as trustworthy as the checker. This engine shares nothing with stateright's checkers except
+//! the [`Model`] trait, and reports the same counts, so that the two can be compared:
 //!
-//! - *Unique states* are told apart by their full value. A hash only says where to look for an equal one; states of one
-//!   hash that differ are counted ([`Found::alike`]). Stateright tells states apart by 64 bits of their hash, so fewer
-//!   states there would be a hash that forgets something, and more a state with two hashes.
-//! - *Transitions* are actions that lead somewhere, also to a state that is known. Stateright's `state_count` is their
-//!   number and that of the initial states.
-//! - *Depth* is the number of states on the longest of the shortest ways. A search that is depth first takes longer ways,
-//!   so its depth is larger; everything else must be the same.
+//! - *Unique states* are compared by value. The hash only locates candidates, and collisions are counted in
+//!   [`Found::alike`]. Stateright identifies a state by a 64-bit hash. If it finds fewer states, the hash omits part of
+//!   the state; if it finds more, equal states have different hashes.
+//! - *Transitions* are actions that lead to a state, including a known one. Stateright's `state_count` is the number of
+//!   transitions plus the number of initial states.
+//! - *Depth* is the number of states on the longest of the shortest paths. A depth-first search takes longer paths and
+//!   reports a greater depth, but all other counts must match.
 //!
-//! Symmetry and the other reductions are no reason for other numbers. They are part of a world's `next_state`, not of
-//! the search: what both engines are given is already reduced. Where a property is violated numbers do differ: this
-//! search ends at the first state that violates one, stateright's looks at a block of states before it ends, and reports
-//! the last way that it found there. Its way may therefore be longer, and never shorter.
+//! Symmetry and other reductions do not cause differences, because they are part of a world's `next_state` and apply to
+//! both engines. The counts do differ if a property is violated. This engine stops at the first violation, whereas
+//! stateright finishes a block of states and reports the last violation in it. Its counterexample can therefore be
+//! longer, but never shorter.
 //!
-//! Properties that must hold *eventually* are not judged; no world has any.
+//! *Eventually* properties are not checked; no world has any.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use stateright::{Expectation, Model, Property};
 
-/// What a search found.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Found<S, A> {
-    /// Initial states, counting repeated ones.
+    /// The number of initial states, counting repeats.
     pub starts: usize,
-    /// Different states.
+    /// The number of distinct states.
     pub unique: usize,
-    /// Actions that led to a state, known or not.
+    /// The number of actions that led to a new or a known state.
     pub transitions: usize,
-    /// States on the longest way that was taken.
+    /// The number of states on the longest path explored.
     pub depth: usize,
-    /// Different states whose hash another one has.
+    /// The number of distinct states whose hash collides with that of an earlier state.
     pub alike: usize,
-    /// Was every state looked at?
+    /// Whether every reachable state was checked.
     pub complete: bool,
-    /// What should have held somewhere and did not.
+    /// The `sometimes` properties that held in no checked state.
     pub never: Vec<&'static str>,
-    /// The first state that must not be, nearest first.
+    /// The first violation in breadth-first order.
     pub violation: Option<Violation<S, A>>,
 }
 
-/// A way to a state that must not be: no other is shorter.
+/// A shortest path to a state that violates a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation<S, A> {
-    /// What it violates.
+    /// The name of the violated property.
     pub property: &'static str,
-    /// Where the way begins.
+    /// The initial state.
     pub start: S,
-    /// What happens on it.
+    /// The actions that lead to the violation.
     pub actions: Vec<A>,
 }
 
-/// Looks at every state, or at the nearest `most` of them, until one violates what must always hold.
+/// Checks up to `most` states breadth first, and stops at the first one that violates an `always` property.
 pub fn search<M>(model: &M, most: usize) -> Found<M::State, M::Action>
 where
     M: Model,
@@ -64,17 +64,17 @@ where
 {
     let properties = model.properties();
     let mut held = vec![false; properties.len()];
-    let mut seen = Seen::default();
+    let mut seen = Visited::default();
     model.init_states().into_iter().for_each(|state| {
         if model.within_boundary(&state) {
-            seen.meet(state, None);
+            seen.visit(state, None);
         }
     });
     let (starts, mut depth, mut violation, mut next) = (seen.met, 0, None, 0);
     while violation.is_none() && next < seen.states.len().min(most) {
         depth = depth.max(seen.states[next].depth);
-        match judge(model, &properties, &mut held, &seen.states[next].state) {
-            Some(property) => violation = Some(seen.way(property, next)),
+        match check_properties(model, &properties, &mut held, &seen.states[next].state) {
+            Some(property) => violation = Some(seen.path_to(property, next)),
             None => seen.expand(model, next),
         }
         next += 1;
@@ -92,11 +92,16 @@ where
     }
 }
 
-/// The first property that must always hold and does not hold here; and which hold here, at least.
-fn judge<M: Model>(model: &M, properties: &[Property<M>], held: &mut [bool], state: &M::State) -> Option<&'static str> {
+/// Returns the first `always` property that `state` violates. Sets the entry in `held` of each property that holds.
+fn check_properties<M: Model>(
+    model: &M,
+    properties: &[Property<M>],
+    held: &mut [bool],
+    state: &M::State,
+) -> Option<&'static str> {
     for (property, held) in properties.iter().zip(held) {
         let holds = match property.expectation {
-            // What was seen once need not be looked for again.
+            // One example is enough for a `sometimes` property.
             Expectation::Sometimes if *held => continue,
             Expectation::Always | Expectation::Sometimes => (property.condition)(model, state),
             Expectation::Eventually => true,
@@ -109,46 +114,46 @@ fn judge<M: Model>(model: &M, properties: &[Property<M>], held: &mut [bool], sta
     None
 }
 
-/// The states that were met, in the order in which they are looked at.
-struct Seen<S, A> {
-    states: Vec<Met<S, A>>,
-    /// Where the states of a hash are.
-    places: HashMap<u64, Vec<usize>>,
+/// The discovered states, in the order in which they are checked.
+struct Visited<S, A> {
+    states: Vec<VisitedState<S, A>>,
+    /// The indices in `states` for each hash.
+    by_hash: HashMap<u64, Vec<usize>>,
     met: usize,
     alike: usize,
 }
 
-struct Met<S, A> {
+struct VisitedState<S, A> {
     state: S,
     depth: usize,
-    /// The state before it, and what happened there; nothing: it is an initial one.
+    /// The index of the preceding state and the action taken there, or `None` for an initial state.
     from: Option<(usize, A)>,
 }
 
-impl<S, A> Default for Seen<S, A> {
+impl<S, A> Default for Visited<S, A> {
     fn default() -> Self {
-        Seen {
+        Visited {
             states: Vec::new(),
-            places: HashMap::new(),
+            by_hash: HashMap::new(),
             met: 0,
             alike: 0,
         }
     }
 }
 
-impl<S: Clone + PartialEq + Hash, A: Clone> Seen<S, A> {
-    fn meet(&mut self, state: S, from: Option<(usize, A)>) {
+impl<S: Clone + PartialEq + Hash, A: Clone> Visited<S, A> {
+    fn visit(&mut self, state: S, from: Option<(usize, A)>) {
         self.met += 1;
         let mut hasher = DefaultHasher::new();
         state.hash(&mut hasher);
-        let places = self.places.entry(hasher.finish()).or_default();
-        if places.iter().any(|place| self.states[*place].state == state) {
+        let by_hash = self.by_hash.entry(hasher.finish()).or_default();
+        if by_hash.iter().any(|place| self.states[*place].state == state) {
             return;
         }
-        self.alike += usize::from(!places.is_empty());
-        places.push(self.states.len());
+        self.alike += usize::from(!by_hash.is_empty());
+        by_hash.push(self.states.len());
         let before = from.as_ref().map_or(0, |(before, _)| self.states[*before].depth);
-        self.states.push(Met {
+        self.states.push(VisitedState {
             state,
             depth: before + 1,
             from,
@@ -161,13 +166,13 @@ impl<S: Clone + PartialEq + Hash, A: Clone> Seen<S, A> {
         for action in actions {
             let next = model.next_state(&self.states[at].state, action.clone());
             if let Some(next) = next.filter(|next| model.within_boundary(next)) {
-                self.meet(next, Some((at, action)));
+                self.visit(next, Some((at, action)));
             }
         }
     }
 
-    /// The way on which a state was first met.
-    fn way(&self, property: &'static str, mut at: usize) -> Violation<S, A> {
+    /// Returns the path on which the state at index `at` was first reached.
+    fn path_to(&self, property: &'static str, mut at: usize) -> Violation<S, A> {
         let mut actions = Vec::new();
         while let Some((before, action)) = &self.states[at].from {
             actions.push(action.clone());

@@ -1,12 +1,12 @@
-//! The specification that every history is measured against, exactly.
+//! An exact checker of histories against the register's specification:
 //!
-//! *An unconditional write is one or more writes of its value between its call and its answer (without end if its
-//! outcome is unknown), at most one for each attempt, and no attempt starts after the client was answered; in strict
-//! mode "or more" goes away. Everything else is linearizable per key.*
+//! *An unconditional write is one or more writes of its value between its call and its response, or at any time after
+//! its call if its outcome is unknown. There is at most one write per attempt, and no attempt starts after the
+//! response. In strict mode, there is only one write. All other operations are linearizable per key.*
 //!
-//! What matters of real time is which operations were answered before which began. So a history is right if its
-//! operations can be put in one order such that each finds what those before it left, and an operation that was answered
-//! before another began stands before it, with all its effects. The search below tries every order.
+//! Real time matters only in determining which operations returned before others started. A history is valid if its
+//! operations have a total order in which each sees the state that its predecessors left, and in which all effects of
+//! an operation precede every operation that started after it returned. The checker tries every order.
 
 use trellis_spec::register::WriteMode;
 
@@ -14,26 +14,26 @@ use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
 use crate::operations::value::{Condition, Key, OpIndex};
 
-/// One operation that began.
+/// An operation that has started.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Which.
+    /// The operation's position in the script.
     pub op: OpIndex,
-    /// What it does.
+    /// The kind of operation.
     pub kind: Kind,
-    /// On which object.
+    /// The key of the object.
     pub key: Key,
     /// The operation whose value it writes.
     pub author: OpIndex,
-    /// What its client was told, if it was.
+    /// The result that the client received, or `None` if the operation is in flight.
     pub outcome: Option<Outcome>,
-    /// The operations whose clients knew their outcome when it began, as bits.
+    /// A bit set of the operations whose clients knew their outcome when this one started.
     pub after: u16,
-    /// How many attempts it made.
+    /// The number of attempts.
     pub attempts: u8,
 }
 
-/// Does a history satisfy the specification?
+/// Returns whether a history satisfies the specification.
 pub fn holds(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
     (0..keys).all(|key| {
         let on_key: Vec<Event> = entries
@@ -44,23 +44,23 @@ pub fn holds(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
             events: &on_key,
             applied: vec![0; on_key.len()],
         };
-        order.exists(None, Bucket::There)
+        order.exists(None, Bucket::Active)
     })
 }
 
-/// An operation as one key sees it.
+/// An operation, restricted to one key.
 struct Event {
     op: OpIndex,
     author: OpIndex,
-    act: Act,
+    effect: Effect,
     after: u16,
-    /// It took effect, by what its client was told.
+    /// Whether the client's result shows that the operation took effect.
     certain: bool,
-    most: u8,
+    max_applications: u8,
 }
 
-/// What an operation does to one key, or must find there.
-enum Act {
+/// The effect of an operation on one key, or the value that it must find there.
+enum Effect {
     Write(Option<OpIndex>),
     Swap(Condition, Option<OpIndex>),
     Find(Option<OpIndex>),
@@ -70,8 +70,8 @@ enum Act {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bucket {
-    There,
-    Gone,
+    Active,
+    Deleted,
 }
 
 fn event(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
@@ -80,51 +80,51 @@ fn event(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
         return None;
     }
     let written = Some(entry.author);
-    let act = match (entry.kind, &entry.outcome) {
+    let effect = match (entry.kind, &entry.outcome) {
         (_, Some(Outcome::Nothing)) => return None,
-        (_, Some(Outcome::Found(found))) => Act::Find(*found),
+        (_, Some(Outcome::Found(found))) => Effect::Find(*found),
         (_, Some(Outcome::Listed(rows))) => {
-            Act::Find(rows.iter().find(|(listed, _)| *listed == key).map(|(_, by)| *by))
+            Effect::Find(rows.iter().find(|(listed, _)| *listed == key).map(|(_, by)| *by))
         }
         (Kind::Put(condition) | Kind::Remove(condition), Some(Outcome::Refused(found))) => {
-            Act::Refuse(condition, *found)
+            Effect::Refuse(condition, *found)
         }
-        // Who loses learns the winner, and nobody wins after another.
-        (Kind::Elect, Some(Outcome::Refused(found))) => Act::Refuse(Condition::Absent, *found),
-        (Kind::Elect, _) => Act::Swap(Condition::Absent, written),
-        (Kind::Write, _) => Act::Write(written),
-        (Kind::Delete, _) => Act::Write(None),
-        (Kind::Put(condition), _) => Act::Swap(condition, written),
-        (Kind::Remove(condition), _) => Act::Swap(condition, None),
-        (Kind::DropBucket, _) => Act::DropBucket,
+        // An election behaves like a write if absent: the first candidate wins, and the losers learn the winner.
+        (Kind::Elect, Some(Outcome::Refused(found))) => Effect::Refuse(Condition::Absent, *found),
+        (Kind::Elect, _) => Effect::Swap(Condition::Absent, written),
+        (Kind::Write, _) => Effect::Write(written),
+        (Kind::Delete, _) => Effect::Write(None),
+        (Kind::Put(condition), _) => Effect::Swap(condition, written),
+        (Kind::Remove(condition), _) => Effect::Swap(condition, None),
+        (Kind::DropBucket, _) => Effect::DropBucket,
         (Kind::Read | Kind::Head | Kind::List | Kind::Again(_), _) => return None,
     };
-    let repeats = matches!(act, Act::Write(_)) && mode == WriteMode::Available;
+    let repeats = matches!(effect, Effect::Write(_)) && mode == WriteMode::Available;
     Some(Event {
         op: entry.op,
         author: entry.author,
-        act,
+        effect,
         after: entry.after,
         certain: !matches!(entry.outcome, None | Some(Outcome::Unknown)),
-        most: if repeats { entry.attempts.max(1) } else { 1 },
+        max_applications: if repeats { entry.attempts.max(1) } else { 1 },
     })
 }
 
 struct Order<'a> {
     events: &'a [Event],
-    /// How often each took its place so far.
+    /// How often each event appears in the order so far.
     applied: Vec<u8>,
 }
 
 impl Order<'_> {
-    /// Can the rest be ordered, when the key holds `object` now?
+    /// Returns whether the order can be completed, given the current object and the state of the bucket.
     fn exists(&self, object: Option<OpIndex>, bucket: Bucket) -> bool {
-        let all_there = |(event, applied): (&Event, &u8)| !event.certain || *applied > 0;
-        if self.events.iter().zip(&self.applied).all(all_there) {
+        let is_placed = |(event, applied): (&Event, &u8)| !event.certain || *applied > 0;
+        if self.events.iter().zip(&self.applied).all(is_placed) {
             return true;
         }
         (0..self.events.len()).any(|next| {
-            self.may_come(next)
+            self.may_follow(next)
                 && self
                     .results(next, object, bucket)
                     .into_iter()
@@ -141,8 +141,8 @@ impl Order<'_> {
         })
     }
 
-    /// May `next` come now, as far as its place in time goes?
-    fn may_come(&self, next: usize) -> bool {
+    /// Returns whether real-time order and the limit on repetitions allow `next` as the next event.
+    fn may_follow(&self, next: usize) -> bool {
         let event = &self.events[next];
         let is_over = self
             .events
@@ -154,31 +154,34 @@ impl Order<'_> {
             .iter()
             .zip(&self.applied)
             .any(|(earlier, applied)| *applied == 0 && earlier.certain && event.after & bit(earlier.op) != 0);
-        self.applied[next] < event.most && !is_over && !waits
+        self.applied[next] < event.max_applications && !is_over && !waits
     }
 
-    /// What `next` may leave behind, if it may happen here at all.
+    /// Returns the states that can result from `next`. There are none if the event is inconsistent with the current
+    /// state.
     fn results(&self, next: usize, object: Option<OpIndex>, bucket: Bucket) -> [Option<(Option<OpIndex>, Bucket)>; 2] {
         let event = &self.events[next];
-        let there = bucket == Bucket::There;
-        let result = match &event.act {
-            Act::Write(written) => (there || written.is_none()).then_some((*written, bucket)),
-            Act::Swap(condition, written) => {
-                (condition.holds(object) && (there || written.is_none())).then_some((*written, bucket))
+        let is_active = bucket == Bucket::Active;
+        let result = match &event.effect {
+            Effect::Write(written) => (is_active || written.is_none()).then_some((*written, bucket)),
+            Effect::Swap(condition, written) => {
+                (condition.holds(object) && (is_active || written.is_none())).then_some((*written, bucket))
             }
-            Act::Find(found) => (*found == object).then_some((object, bucket)),
-            Act::Refuse(condition, found) => (!condition.holds(object) && *found == object).then_some((object, bucket)),
-            Act::DropBucket => object.is_none().then_some((object, Bucket::Gone)),
+            Effect::Find(found) => (*found == object).then_some((object, bucket)),
+            Effect::Refuse(condition, found) => {
+                (!condition.holds(object) && *found == object).then_some((object, bucket))
+            }
+            Effect::DropBucket => object.is_none().then_some((object, Bucket::Deleted)),
         };
-        // A client that sent its request twice is told of success if either took effect.
-        let twin = self
+        // A request that was sent twice succeeds if either copy took effect.
+        let is_duplicate = self
             .events
             .iter()
             .zip(&self.applied)
             .any(|(other, applied)| other.op != event.op && other.author == event.author && *applied > 0);
         [
             result,
-            (twin && event.certain && matches!(event.act, Act::Swap(..))).then_some((object, bucket)),
+            (is_duplicate && event.certain && matches!(event.effect, Effect::Swap(..))).then_some((object, bucket)),
         ]
     }
 }

@@ -1,4 +1,4 @@
-//! Searching any model, and the judge of histories.
+//! State-space search for any model, and the checker for histories.
 
 pub mod check;
 pub mod engine;

@@ -1,13 +1,13 @@
-//! Sequence diagrams in the notation of Mermaid, which many viewers of Markdown draw.
+//! Sequence diagrams in Mermaid notation, which many Markdown viewers render.
 //!
-//! One arrow for each message, one note for what happens to somebody, and the numbers of the steps as the transcript has
-//! them. A solid line asks, a dotted one answers; an answer that ends in a cross is lost.
+//! Each message is an arrow, and each local event is a note. Steps have the same numbers as in the transcript. Requests
+//! are solid lines, replies are dotted, and a lost reply ends in a cross.
 
 use std::fmt;
 
-use super::told::{Event, Line, Over, Party};
+use super::elements::{Event, Line, NoteScope, Party};
 
-/// A diagram, to be written with `to_string`.
+/// A sequence diagram. `Display` renders it as Mermaid text.
 #[derive(Clone, Debug)]
 pub struct Diagram {
     title: String,
@@ -16,7 +16,7 @@ pub struct Diagram {
 }
 
 impl Diagram {
-    /// Of these parties, in this order; nothing happened yet.
+    /// Creates an empty diagram with these participants, from left to right.
     pub fn new(title: String, parties: Vec<(Party, String)>) -> Self {
         Diagram {
             title,
@@ -25,7 +25,7 @@ impl Diagram {
         }
     }
 
-    /// What is seen of the step of this number, which stands at the first event.
+    /// Adds the events of a step, and labels the first one with the step's number.
     pub fn step(&mut self, number: usize, events: Vec<Event>) {
         let numbered = events.into_iter().enumerate().map(|(index, mut event)| {
             if index == 0 {
@@ -37,22 +37,20 @@ impl Diagram {
         self.events.extend(numbered);
     }
 
-    /// What came out, below everything.
+    /// Adds a final note that spans all participants.
     pub fn conclude(&mut self, text: String) {
-        self.events.push(Event::Note(Over::All, text));
+        self.events.push(Event::Note(NoteScope::All, text));
     }
 
-    /// What it is about.
     pub(crate) fn title(&self) -> &str {
         &self.title
     }
 
-    /// What happened, from the beginning.
     pub(crate) fn events(&self) -> &[Event] {
         &self.events
     }
 
-    /// All that are drawn: nobody looks for late messages where there are none.
+    /// Returns the participants to draw. The one for delayed messages is omitted if there are no such messages.
     pub(crate) fn drawn(&self) -> impl Iterator<Item = &(Party, String)> {
         let is_late = |event: &Event| {
             matches!(
@@ -68,12 +66,12 @@ impl Diagram {
         self.parties.iter().filter(drawn)
     }
 
-    fn over(&self, over: Over) -> String {
+    fn over(&self, over: NoteScope) -> String {
         let ends = (self.drawn().next(), self.drawn().last());
         match (over, ends) {
-            (Over::One(party), _) => id(party),
-            (Over::All, (Some((first, _)), Some((last, _)))) => format!("{},{}", id(*first), id(*last)),
-            (Over::All, (None, _) | (_, None)) => String::new(),
+            (NoteScope::One(party), _) => id(party),
+            (NoteScope::All, (Some((first, _)), Some((last, _)))) => format!("{},{}", id(*first), id(*last)),
+            (NoteScope::All, (None, _) | (_, None)) => String::new(),
         }
     }
 }
@@ -100,7 +98,7 @@ fn id(party: Party) -> String {
     match party {
         Party::Client(client) => format!("client{client}"),
         Party::UnderWay => "underway".to_owned(),
-        // A number alone could be taken for that of a message.
+        // A bare number could be mistaken for the number of a step.
         Party::Node(name) if name.is_ascii_digit() => format!("node{name}"),
         Party::Node(name) => name.to_string(),
     }
@@ -114,7 +112,7 @@ fn arrow(line: Line) -> &'static str {
     }
 }
 
-/// Without what Mermaid takes for the end of a statement, for a comment, an entity, a formula or a tag.
+/// Escapes the characters that Mermaid would parse as the end of a statement, a comment, an entity, a formula or a tag.
 pub fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

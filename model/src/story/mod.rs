@@ -1,6 +1,10 @@
-//! Ways through worlds, for people and for files: transcripts, diagrams and pictures.
+//! Replays paths through worlds, and presents them as transcripts, sequence diagrams and scenario files.
 
+pub mod elements;
 pub mod mermaid;
 pub mod svg;
-pub mod told;
 pub mod walk;
+
+// Released names.
+#[doc(hidden)]
+pub use self::elements as told;

@@ -1,21 +1,21 @@
-//! Sequence diagrams and tables as SVG, for people who have a browser and nothing else.
+//! Sequence diagrams and state tables as SVG images, which any browser can display.
 //!
-//! Lifelines stand side by side, time goes down; solid arrows ask, dashed ones answer, and one that ends in a cross is
-//! lost. Below stands the state at its end, if one is given.
+//! Lifelines are vertical, and time runs downwards. Requests are solid arrows, replies are dashed, and a lost reply
+//! ends in a cross. The final state, if given, appears below the diagram.
 
 use std::fmt::{self, Display, Formatter};
 
 use stateright::Path;
 
+use super::elements::{Event, Line, NoteScope, Party, Table, wrap_words};
 use super::mermaid::Diagram;
-use super::told::{Event, Line, Over, Party, Table, folded};
-use super::walk::{Told, Walk, walk};
+use super::walk::{Replayable, Walk, walk};
 
 const COLUMN_PX: usize = 230;
 const MARGIN_PX: usize = 20;
 const LINE_PX: usize = 16;
-/// What a letter takes, on the safe side.
-const LETTER_PX: usize = 7;
+/// A generous estimate of the width of a character.
+const CHARACTER_PX: usize = 7;
 const STYLE: &str = "text{font:12px sans-serif;fill:#222}.title{font-weight:bold}.party,.note,td{stroke:#999}\
     .party{fill:#e8eef7}.note{fill:#fff6d5}.cell{fill:#fff;stroke:#ccc}.head{fill:#e8eef7;stroke:#ccc}\
     .life{stroke:#bbb;stroke-dasharray:2 4}.ask,.answer,.lost{stroke:#333;fill:none}.answer,.lost{stroke-dasharray:5 3}";
@@ -24,17 +24,17 @@ const MARKERS: &str = "<defs><marker id=\"tip\" viewBox=\"0 0 8 8\" refX=\"8\" r
     refX=\"8\" refY=\"4\" markerWidth=\"9\" markerHeight=\"9\" orient=\"auto\"><path d=\"M0 0L8 8M8 0L0 8\" \
     stroke=\"#b00\" stroke-width=\"2\"/></marker></defs>";
 
-/// A diagram, and the state below it; to be written with `to_string`.
+/// A diagram with an optional state table below it. `Display` renders it as SVG.
 #[derive(Clone, Debug)]
 pub struct Picture<'a> {
-    /// What happened.
+    /// The sequence of events.
     pub diagram: &'a Diagram,
-    /// What is so afterwards.
+    /// The state after the last event.
     pub state: Option<&'a Table>,
 }
 
 impl<'a> Picture<'a> {
-    /// Of a walk and where it ended.
+    /// Creates the picture of a replayed scenario and its final state.
     pub fn of<V>(walk: &'a Walk<V>) -> Self {
         Picture {
             diagram: &walk.diagram,
@@ -73,7 +73,7 @@ struct Canvas {
     parties: Vec<(Party, String)>,
     drawn: String,
     width: usize,
-    /// Everything above is done.
+    /// The vertical position in pixels at which drawing continues.
     y: usize,
 }
 
@@ -94,7 +94,7 @@ impl Canvas {
         self.y += LINE_PX;
     }
 
-    /// Draws who takes part, and tells where their lifelines are.
+    /// Draws the participants, and returns the x coordinates of their lifelines.
     fn parties(&mut self) -> Vec<usize> {
         let names: Vec<String> = self.parties.iter().map(|(_, name)| name.clone()).collect();
         let middles: Vec<usize> = (0..names.len()).map(middle).collect();
@@ -113,11 +113,11 @@ impl Canvas {
                 let (from, to) = (self.place(*from), self.place(*to));
                 self.message(from, to, *line, text);
             }
-            Event::Note(Over::One(party), text) => {
+            Event::Note(NoteScope::One(party), text) => {
                 let x = self.place(*party) - COLUMN_PX / 2 + 8;
                 self.note(x, COLUMN_PX - 16, text);
             }
-            Event::Note(Over::All, text) => self.note(MARGIN_PX, self.width - 2 * MARGIN_PX, text),
+            Event::Note(NoteScope::All, text) => self.note(MARGIN_PX, self.width - 2 * MARGIN_PX, text),
         }
     }
 
@@ -127,21 +127,21 @@ impl Canvas {
             Line::Answer => ("answer", "tip"),
             Line::LostAnswer => ("lost", "cross"),
         };
-        let room = from.abs_diff(to).max(COLUMN_PX) - 10;
-        for piece in wrapped(text, room) {
+        let width = from.abs_diff(to).max(COLUMN_PX) - 10;
+        for piece in wrapped(text, width) {
             self.y += LINE_PX;
             self.text("label", "middle", from.midpoint(to), self.y, &piece);
         }
         self.y += 5;
         let y = self.y;
-        let way = if from == to {
-            // To itself, as a new owner pulls its own rows.
+        let path_data = if from == to {
+            // A message from a node to itself, as when a new owner pulls its own rows.
             self.y += 10;
             format!("M{from} {y}h36v10h-36")
         } else {
             format!("M{from} {y}H{to}")
         };
-        self.drawn += &format!("<path class=\"{class}\" d=\"{way}\" marker-end=\"url(#{marker})\"/>");
+        self.drawn += &format!("<path class=\"{class}\" d=\"{path_data}\" marker-end=\"url(#{marker})\"/>");
         self.y += 5;
     }
 
@@ -172,7 +172,7 @@ impl Canvas {
         }
     }
 
-    /// A box from here downwards, at this x and of this width and height.
+    /// Draws a box with text, whose top edge is at the current vertical position.
     fn boxed(&mut self, class: &str, (x, width, height): (usize, usize, usize), text: &str) {
         let top = self.y;
         self.drawn +=
@@ -187,7 +187,7 @@ impl Canvas {
         self.drawn += &format!("<text class=\"{class}\" text-anchor=\"{anchor}\" x=\"{x}\" y=\"{y}\">{text}</text>");
     }
 
-    /// Where a party's lifeline is.
+    /// Returns the x coordinate of a participant's lifeline.
     fn place(&self, party: Party) -> usize {
         let index = self.parties.iter().position(|(found, _)| *found == party);
         middle(index.unwrap_or_default())
@@ -198,11 +198,12 @@ fn middle(index: usize) -> usize {
     MARGIN_PX + index * COLUMN_PX + COLUMN_PX / 2
 }
 
-/// Lines that fit into this width.
+/// Wraps text into lines that fit the given width.
 pub fn wrapped(text: &str, width_px: usize) -> Vec<String> {
-    folded(text, (width_px / LETTER_PX).max(8))
+    wrap_words(text, (width_px / CHARACTER_PX).max(8))
 }
 
+/// Escapes text for XML, and replaces control characters with spaces.
 pub fn escaped(text: &str) -> String {
     let plain = text
         .chars()
@@ -215,8 +216,8 @@ pub fn escaped(text: &str) -> String {
         .replace('"', "&quot;")
 }
 
-/// The way to a state as a picture, for the explorer.
-pub fn picture<W: Told>(world: &W, path: Path<W::State, W::Action>) -> Option<String> {
+/// Renders the path to a state as SVG, for the explorer.
+pub fn picture<W: Replayable>(world: &W, path: Path<W::State, W::Action>) -> Option<String> {
     let start = path.clone().into_states().into_iter().next()?;
     let walk = walk(world, String::new(), start, &path.into_actions()).ok()?;
     Some(Picture::of(&walk).to_string())

@@ -1,31 +1,31 @@
-//! Ways through a world, for people and for files.
+//! Scenarios: paths through a world that can be saved and replayed.
 
 use std::fmt::{self, Debug, Display, Write as _};
 
 use serde::{Deserialize, Serialize};
 use stateright::{Expectation, Model, Path};
 
+use super::elements::{Event, Names, Party, Table};
 use super::mermaid::Diagram;
-use super::told::{Event, Names, Party, Table};
 
-/// A world whose ways can be saved, told and drawn.
-pub trait Told: Model<Action: Copy + PartialEq, State: Clone + PartialEq> + Sized {
-    /// What is said of a state.
+/// A world whose paths can be saved, replayed as transcripts and drawn as diagrams.
+pub trait Replayable: Model<Action: Copy + PartialEq, State: Clone + PartialEq> + Sized {
+    /// The checker's assessment of a state.
     type Verdict: Copy + Debug + Display;
-    /// What nodes are called at first.
+    /// Returns the initial names of the nodes.
     fn names(&self) -> Names;
-    /// All who take part, and what they are called.
+    /// Returns all participants, with their labels.
     fn parties(&self, first: &Self::State) -> Vec<(Party, String)>;
-    /// What is seen of a step.
+    /// Returns the diagram events for taking `action` in the state `last`.
     fn events(&self, last: &Self::State, action: Self::Action, names: &Names) -> Vec<Event>;
-    /// The step in words, and what follows, with the names that nodes then have.
+    /// Takes a step. Returns its description, the next state, and the names of the nodes in that state.
     fn step(&self, last: &Self::State, action: Self::Action, names: &Names) -> (String, Self::State, Names);
-    /// The state with these names.
+    /// Describes a state, using these names for the nodes.
     fn table(&self, state: &Self::State, names: &Names) -> Table;
-    /// What came out.
+    /// Assesses a state.
     fn verdict(&self, state: &Self::State) -> Self::Verdict;
 
-    /// Can the step be taken here?
+    /// Returns whether `step` is enabled in `state`.
     fn is_possible(&self, state: &Self::State, step: Self::Action) -> bool {
         let mut actions = Vec::new();
         self.actions(state, &mut actions);
@@ -33,20 +33,20 @@ pub trait Told: Model<Action: Copy + PartialEq, State: Clone + PartialEq> + Size
     }
 }
 
-/// A way through a world that can be walked again. It names its world, and lists what happened.
+/// A replayable path: the name of a world, and the steps taken in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scenario<A> {
-    /// The claim whose world it is.
+    /// The claim to which the world belongs.
     pub claim: String,
     /// The title of the size, or the name of the mutant.
     pub world: String,
-    /// Which of the initial states: in what order the clocks stand.
+    /// The index of the initial state, which determines the order of the clocks.
     pub start: usize,
-    /// What happened.
+    /// The actions, in order.
     pub steps: Vec<A>,
 }
 
-/// Why a scenario cannot be walked.
+/// The reason why a scenario cannot be replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
     /// No claim has this name.
@@ -55,11 +55,11 @@ pub enum ReplayError {
     NoWorld(String),
     /// The world has no such initial state.
     NoStart(usize),
-    /// This step cannot be taken there.
+    /// The step at this index is not enabled in the state that precedes it.
     Impossible(usize),
 }
 
-/// The result of a walk.
+/// The result of replaying a scenario.
 #[derive(Clone, Debug)]
 pub struct Walk<V> {
     /// One line for each step, and the last state.
@@ -68,13 +68,13 @@ pub struct Walk<V> {
     pub diagram: Diagram,
     /// The last state.
     pub state: Table,
-    /// What came out.
+    /// The verdict on the last state.
     pub verdict: V,
 }
 
 impl<A: Copy + PartialEq> Scenario<A> {
-    /// The scenario of a trace through the world of that name.
-    pub fn of<W: Told<Action = A>>(claim: &str, name: &str, world: &W, trace: Path<W::State, A>) -> Self {
+    /// Creates a scenario from a path through `world`, which is the size or mutant `name` of `claim`.
+    pub fn of<W: Replayable<Action = A>>(claim: &str, name: &str, world: &W, trace: Path<W::State, A>) -> Self {
         let first = trace.clone().into_states().into_iter().next();
         let mut starts = world.init_states().into_iter();
         Scenario {
@@ -85,16 +85,16 @@ impl<A: Copy + PartialEq> Scenario<A> {
         }
     }
 
-    /// Walks it in a world that differs from the named one.
-    pub fn replay_in<W: Told<Action = A>>(&self, world: &W) -> Result<Walk<W::Verdict>, ReplayError> {
+    /// Replays the scenario in `world`, which need not be the world that the scenario names.
+    pub fn replay_in<W: Replayable<Action = A>>(&self, world: &W) -> Result<Walk<W::Verdict>, ReplayError> {
         let mut starts = world.init_states().into_iter();
         let start = starts.nth(self.start).ok_or(ReplayError::NoStart(self.start))?;
         walk(world, format!("{} {}", self.claim, self.world), start, &self.steps)
     }
 }
 
-/// Takes these steps from there.
-pub fn walk<W: Told>(
+/// Takes `steps` from the state `start`, and builds the transcript and the diagram.
+pub fn walk<W: Replayable>(
     world: &W,
     title: String,
     start: W::State,
@@ -130,8 +130,8 @@ pub fn walk<W: Told>(
     })
 }
 
-/// What should always hold and does not in this state. It need not show in any answer.
-fn violated<W: Told>(world: &W, state: &W::State) -> String {
+/// Lists the `always` properties that the state violates. A violation need not be visible in any client's result.
+fn violated<W: Replayable>(world: &W, state: &W::State) -> String {
     let mut properties = world.properties();
     properties.retain(|property| property.expectation == Expectation::Always && !(property.condition)(world, state));
     let names: Vec<&str> = properties.iter().map(|property| property.name).collect();
@@ -152,3 +152,7 @@ impl Display for ReplayError {
 }
 
 impl std::error::Error for ReplayError {}
+
+// Released names.
+#[doc(hidden)]
+pub use self::Replayable as Told;

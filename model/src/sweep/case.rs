@@ -153,11 +153,12 @@ pub(crate) fn world_named(title: &str) -> Option<World> {
 }
 
 impl RemovedGuard {
-    /// Returns the guard that a mutant lacks. Only its rule is used, not the script or the size at which it is usually checked.
+    /// Returns the guard that a mutant removes. Only its rule is used, not the script or the size at which it is
+    /// usually checked.
     pub fn named(name: &str) -> Result<Self, String> {
         let claims = claim::all();
         let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-        let of_rows = mutants.filter(|mutant| matches!(mutant.size.particulars, claim::Particulars::Rows(_)));
+        let of_rows = mutants.filter(|mutant| matches!(mutant.size.particulars, claim::WorldConfig::Rows(_)));
         let mut guards = of_rows.filter_map(|mutant| {
             let (name, flaw) = (mutant.name, mutant.flaw?);
             Some(RemovedGuard { name, flaw })

@@ -18,7 +18,7 @@ use schedule::{Schedule, Violation};
 pub use scripts::{distinct_scripts, scripts};
 
 use crate::claim::transcript::Scenario;
-use crate::program::{Outcome, tell_scenario};
+use crate::program::{Outcome, print_scenario};
 
 /// Takes the place of the claim's name in a saved scenario.
 pub(crate) const NAME: &str = "sweep";
@@ -41,7 +41,7 @@ pub struct Options {
     /// The number of cases to search in parallel. The default is the number of CPU cores.
     #[arg(long)]
     threads: Option<NonZeroUsize>,
-    /// Remove the guard of this mutant. The sweep is not told which scripts need that guard.
+    /// Remove the guard of this mutant. The sweep does not know which scripts need that guard.
     #[arg(long, value_name = "MUTANT", value_parser = RemovedGuard::named)]
     without: Option<RemovedGuard>,
     /// Print the coverage of every case.
@@ -98,7 +98,7 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
     writeln!(out, "\nVIOLATION in {case}")?;
     let world = case.world(options.without);
     let scenario = Scenario::of(NAME, &case.title(options.without), &world, trace);
-    tell_scenario(out, &scenario, scenario.replay_in(&world), options.save.as_deref())?;
+    print_scenario(out, &scenario, scenario.replay_in(&world), options.save.as_deref())?;
     Ok(Outcome::Otherwise)
 }
 

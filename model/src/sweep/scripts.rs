@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::operations::script::{Deed, Kind, Script};
+use crate::operations::script::{Kind, Script, ScriptOp};
 use crate::operations::value::Condition;
 
 /// The operations on one key, in script notation.
@@ -36,16 +36,17 @@ fn extensions(text: &str) -> Vec<String> {
 fn canonical_form(text: &str) -> Vec<(&str, Vec<(&str, usize)>)> {
     let deeds = Script::parse(text).expect("enumerated scripts are well formed").deeds;
     let clients: Vec<&str> = text.split('|').collect();
-    let expected_write = |deed: &Deed| {
-        let (Kind::Put(Condition::WrittenBy(write)) | Kind::Remove(Condition::WrittenBy(write))) = deed.kind else {
+    let expected_write = |operation: &ScriptOp| {
+        let (Kind::Put(Condition::WrittenBy(write)) | Kind::Remove(Condition::WrittenBy(write))) = operation.kind
+        else {
             return None;
         };
         let (earlier, client) = (&deeds[..usize::from(write.0)], deeds[usize::from(write.0)].client);
-        let position = earlier.iter().filter(|deed| deed.client == client).count();
+        let position = earlier.iter().filter(|operation| operation.client == client).count();
         Some((clients[usize::from(client)], position))
     };
     let describe = |client: u8| {
-        let own = deeds.iter().filter(|deed| deed.client == client);
+        let own = deeds.iter().filter(|operation| operation.client == client);
         (clients[usize::from(client)], own.filter_map(expected_write).collect())
     };
     let mut form: Vec<_> = (0..).take(clients.len()).map(describe).collect();

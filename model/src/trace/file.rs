@@ -1,4 +1,4 @@
-//! Files of a trace.
+//! Reads the files of a trace.
 
 use std::fs;
 use std::io;
@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use trellis_spec::flaw::{Flaw, Rules};
-use trellis_spec::trace::{Aftermath, MAGIC, Record, RowStep};
+use trellis_spec::trace::{MAGIC, Record, RowCommit, RowStep};
 
-use super::Wrong;
+use super::Mismatch;
 
 /// The header of version 7. Its records have the current encoding, but its nodes ran [`Version7`].
 const MAGIC_7: [u8; 8] = *b"TRELTRC\x07";
 
-/// The rules of the releases that wrote version 7, which lack the guards that were added since.
+/// The rules of the releases that wrote version 7, without the guards that were added later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Version7;
 
@@ -23,19 +23,19 @@ impl Rules for Version7 {
     }
 }
 
-/// One file.
+/// One file of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Its name.
+    /// The file name.
     pub name: String,
-    /// The number in its name; those of one node follow each other.
+    /// The sequence number in the file name. A node numbers its files consecutively.
     pub number: u64,
-    /// What is in it.
+    /// The content of the file.
     pub bytes: Vec<u8>,
 }
 
 impl Part {
-    /// A part with its number as its name has it: `NODE-NUMBER.trace`.
+    /// Creates a part, and takes its number from a name of the form `NODE-NUMBER.trace`.
     pub fn named(name: String, bytes: Vec<u8>) -> Self {
         let stem = name.strip_suffix(".trace").unwrap_or(&name);
         let number = stem.rsplit('-').next().and_then(|number| number.parse().ok());
@@ -51,9 +51,9 @@ impl Part {
     }
 }
 
-/// The parts in a folder, in the order of their names; each is read when it is its turn.
-pub fn read_folder(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<Part>>> {
-    let entries = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+/// Returns the parts in a directory, ordered by name. Each file is read only when the iterator reaches it.
+pub fn read_directory(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<Part>>> {
+    let entries = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut paths: Vec<PathBuf> = entries.collect::<io::Result<_>>()?;
     paths.retain(|path| path.extension().is_some_and(|ending| ending == "trace"));
     paths.sort();
@@ -63,31 +63,32 @@ pub fn read_folder(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<
     }))
 }
 
-/// What comes next in a part.
+/// The next item in a part.
 pub(super) enum Contents {
     Record(Box<Record>),
-    Step(Box<RowStep>, Aftermath),
-    /// Nothing.
+    Step(Box<RowStep>, RowCommit),
+    /// The end of the file.
     End,
-    /// The beginning of a record.
+    /// A truncated record.
     CutOff,
 }
 
-/// The records of a part.
+/// A reader of the length-prefixed records in a part.
 pub(super) struct Frames<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Frames<'a> {
-    pub(super) fn of(bytes: &'a [u8]) -> Result<Self, Wrong> {
+    pub(super) fn of(bytes: &'a [u8]) -> Result<Self, Mismatch> {
         let rest = bytes.strip_prefix(&MAGIC).or_else(|| bytes.strip_prefix(&MAGIC_7));
-        // Its writer ended before it had written the beginning.
+        // The node stopped before it had written the complete header.
         let rest = rest.or_else(|| MAGIC.starts_with(bytes).then_some(&[]));
-        let rest = rest.ok_or_else(|| Wrong::form("the file must start with the trace header of this version"))?;
+        let rest =
+            rest.ok_or_else(|| Mismatch::malformed("the file must start with the trace header of this version"))?;
         Ok(Frames { rest })
     }
 
-    pub(super) fn next(&mut self) -> Result<Contents, Wrong> {
+    pub(super) fn next(&mut self) -> Result<Contents, Mismatch> {
         let Some((length, rest)) = self.rest.split_first_chunk() else {
             return Ok(if self.rest.is_empty() {
                 Contents::End
@@ -109,14 +110,14 @@ impl<'a> Frames<'a> {
         };
         match rest.len() {
             0 => Ok(contents),
-            left => Err(Wrong::form(&format!(
+            left => Err(Mismatch::malformed(&format!(
                 "a record must fill its frame, and {left} bytes are left over"
             ))),
         }
     }
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Wrong> {
+fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Mismatch> {
     let read = postcard::take_from_bytes(bytes);
-    read.map_err(|error| Wrong::form(&format!("a readable record ({error})")))
+    read.map_err(|error| Mismatch::malformed(&format!("a readable record ({error})")))
 }

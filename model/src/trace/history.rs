@@ -1,27 +1,26 @@
-//! What is known of something that a node keeps on disk, from record to record and from life to life.
+//! Tracks the possible states of a value that a node persists, across records and restarts.
 //!
-//! Nothing changes it but what is recorded. After a crash it may be an older state: but none older than what was durable,
-//! by what the node itself knew when it recorded; nor need it be one of those in the trace, for what was recorded last may
-//! not have reached a file.
+//! Every change to the value is recorded. After a crash, the value may revert to an older state, but not to one older
+//! than the last that the node recorded as durable. It may also be newer than all states in the trace, because the last
+//! records may not have reached the trace file.
 
-/// What something was.
+/// The recent states of one persisted value.
 pub(super) struct History<S> {
-    /// What it may be, with the position of each change in the log: the newest that was durable, and what came after.
-    /// Never empty.
+    /// The newest durable state and all later ones, each with the log position of its change. Never empty.
     states: Vec<(u64, S)>,
     certainty: Certainty,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Certainty {
-    /// It is the last state.
+    /// The value equals the last state.
     Exact,
-    /// It is the first state or a newer one.
+    /// The value equals the first state or a newer one.
     AtLeast,
 }
 
 impl<S> History<S> {
-    /// It is this now, by a change at this position of the log.
+    /// Starts a history with a state that was written at this log position.
     pub(super) fn of(position: u64, state: S) -> Self {
         History {
             states: vec![(position, state)],
@@ -33,58 +32,58 @@ impl<S> History<S> {
         self.certainty
     }
 
-    /// The oldest that it may be after a crash.
+    /// Returns the oldest state that the value can have after a crash.
     pub(super) fn first(&self) -> &S {
-        &self.states.first().expect("it was something").1
+        &self.states.first().expect("a history is never empty").1
     }
 
-    /// What it is, if that is certain.
+    /// Returns the newest state, which is the current one if the certainty is exact.
     pub(super) fn last(&self) -> &S {
-        &self.states.last().expect("it was something").1
+        &self.states.last().expect("a history is never empty").1
     }
 
     pub(super) fn last_mut(&mut self) -> &mut S {
-        &mut self.states.last_mut().expect("it was something").1
+        &mut self.states.last_mut().expect("a history is never empty").1
     }
 
-    /// All that it may be, oldest first.
+    /// Returns the states with their log positions, oldest first.
     pub(super) fn states(&self) -> &[(u64, S)] {
         &self.states
     }
 
-    /// It was changed.
+    /// Records a change at this log position.
     pub(super) fn push(&mut self, position: u64, state: S) {
         self.states.push((position, state));
         self.certainty = Certainty::Exact;
     }
 
-    /// After all, it is this.
+    /// Replaces the history with a state that was observed after a crash.
     pub(super) fn found(&mut self, state: S) {
         *self = History::of(0, state);
     }
 
-    /// Leaves out states that were followed by one that is durable.
-    pub(super) fn leave_out_before(&mut self, durable: u64) {
+    /// Discards the states that a durable state has superseded.
+    pub(super) fn discard_before(&mut self, durable: u64) {
         let newest = self.states.iter().rposition(|(position, _)| *position <= durable);
         self.states.drain(..newest.unwrap_or(0));
     }
 
-    /// Leaves out all but the newest so many.
-    pub(super) fn leave_out_all_but(&mut self, count: usize) {
+    /// Discards all but the newest `count` states, and keeps at least one.
+    pub(super) fn keep_newest(&mut self, count: usize) {
         let surplus = self.states.len().saturating_sub(count.max(1));
         self.states.drain(..surplus);
     }
 
-    /// The node stopped in order and was started again.
+    /// Handles a restart after a clean shutdown.
     pub(super) fn reopened(&mut self) {
-        self.leave_out_all_but(1);
+        self.keep_newest(1);
         self.states[0].0 = 0;
     }
 
-    /// The node crashed and was started again, when every change up to this position was durable. Says whether anything is
-    /// known still.
+    /// Handles a restart after a crash, at which all changes up to the position `durable` were durable. Returns whether
+    /// a durable state is known; if not, the caller must discard the history.
     pub(super) fn crashed(&mut self, durable: u64) -> bool {
-        self.leave_out_before(durable);
+        self.discard_before(durable);
         self.states.truncate(1);
         let is_durable = self.states[0].0 <= durable;
         self.states[0].0 = 0;

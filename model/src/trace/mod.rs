@@ -1,21 +1,25 @@
-//! Traces of running nodes, taken again step by step.
+//! Replays the traces of running nodes.
 //!
-//! A node that records writes down what its machines were told and what they said (`trellis_spec::trace`). Here each of
-//! these steps is taken again by the same code, which must give the same result; and what lies between the steps is
-//! checked, for that is where a driver could do something else than it says: the row that a rule was given must be the
-//! one that it left there ([`rules::rows`]), what was sent must be what an attempt asked for ([`machines::attempt`]), an elector must be
-//! given what it said last ([`rules::elector`]), and epoch fencing must know what the node knew of layouts ([`rules::fencing`],
-//! [`rules::layouts`]).
+//! A node can record the inputs and outputs of its state machines and rules (`trellis_spec::trace`). The replay
+//! executes each step again with the same code, and requires the same result. It also checks the links between steps,
+//! because a driver could deviate from the protocol there:
 //!
-//! A trace may have gaps: a node records only as fast as it can, keeps only so much, and may be killed. What is there is
-//! checked; what is missing is counted.
+//! - A rule must receive the row that the previous step left.
+//! - The messages sent must be those that the attempt requested.
+//! - An elector must receive the state that its previous step left.
+//! - Epoch fencing must use the node's knowledge of layouts at that time.
+//!
+//! A trace can have gaps, because a node drops records under load, deletes old files, and may be killed. The replay
+//! checks the records that are present, counts the gaps, and draws no conclusions across them.
+//!
+//! In this module, a *floor* is a purge watermark, and a *life* is one run of a node's process.
 
+mod counts;
+mod describe;
 mod file;
 mod history;
 mod machines;
 mod rules;
-mod tally;
-mod words;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -24,62 +28,62 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Admitted;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::{
-    Aftermath, AttemptRun, ClearedStep, ForgottenRow, JudgedStep, LayoutsKnown, LayoutsStep, ListingRun, Opened,
-    PageStep, PlaceRun, Record, RefusedStep, ReportStep, RowStep,
+    AttemptRun, ClearedStep, LayoutsKnown, LayoutsStep, ListingRun, Opened, PageStep, PlaceRun, PurgeDecisionStep,
+    PurgedRow, Record, RefusedStep, ReportStep, RowCommit, RowStep,
 };
 
+use counts::MachineCounts;
+pub use counts::ReplayCounts;
 use file::{Contents, Frames, Version7};
-pub use file::{Part, read_folder};
+pub use file::{Part, read_directory};
 use machines::blocks::Blocks;
 use machines::{attempt, blocks, deletion, pages, sync};
 use rules::elector::Ballots;
 use rules::fencing::Request;
-use rules::layouts::{Beginning, Layouts};
+use rules::layouts::{Layouts, SnapshotPosition};
 use rules::rows::Rows;
-use rules::{fencing, forgetting, scans};
-use tally::Checked;
-pub use tally::Tally;
+use rules::{fencing, purge, scans};
 
-/// What is wrong with a record.
+/// A difference between a record and its replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wrong {
-    /// Which machine took the step, or about what it is.
+pub struct Mismatch {
+    /// The state machine or rule that took the step.
     pub machine: String,
-    /// What it was told.
+    /// The input of the step.
     pub input: String,
-    /// What it says to that now, or what must have been so.
+    /// The output in the replay, or the requirement that was violated.
     pub expected: String,
-    /// What the trace says.
+    /// The output in the trace.
     pub recorded: String,
 }
 
-/// Where the first difference is, and which.
+/// The first mismatch in a trace, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// The file.
+    /// The name of the trace file.
     pub file: String,
-    /// Which of its records, from zero.
+    /// The zero-based index of the record in the file.
     pub record: u64,
-    /// What is wrong.
-    pub wrong: Wrong,
+    /// The mismatch.
+    pub wrong: Mismatch,
 }
 
-/// What came of a replay.
+/// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replayed {
+pub struct ReplayReport {
     /// How much was checked until the end or the first divergence.
-    pub tally: Tally,
+    pub tally: ReplayCounts,
     /// The first divergence.
     pub divergence: Option<Divergence>,
 }
 
-/// What is known of one node between two records.
+/// The replay state of one node.
 #[derive(Default)]
 struct Node {
     last: Option<Opened>,
     number: u64,
-    /// Where what is known of layouts is told next.
-    place: Beginning,
+    /// The position that the next snapshot of the layout state has within the node's run.
+    place: SnapshotPosition,
     is_closed: bool,
     /// Whether the current part has the header of version 7.
     is_version_7: bool,
@@ -90,78 +94,87 @@ struct Node {
 }
 
 impl Node {
-    /// Asks epoch fencing again; returns the proof for a request that may pass.
-    fn admit(&self, request: &Request<'_>, said: fencing::Said, tally: &mut Tally) -> Result<Option<Admitted>, Wrong> {
+    /// Replays epoch fencing, and returns the proof of admission if the request is admitted.
+    fn admit(
+        &self,
+        request: &Request<'_>,
+        recorded: fencing::Decision,
+        tally: &mut ReplayCounts,
+    ) -> Result<Option<Admitted>, Mismatch> {
         tally.doors += u64::from(request.is_known(&self.layouts));
-        request.repeat(&self.layouts, said)
+        request.replay(&self.layouts, recorded)
     }
 
-    fn attempt(&self, node: NodeId, run: &AttemptRun) -> Result<Checked, Wrong> {
-        self.layouts.replicas(node, (run.partition, run.view), &run.sets)?;
+    fn attempt(&self, node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
+        self.layouts
+            .check_replicas(node, (run.partition, run.view), &run.sets)?;
         match self.is_version_7 {
-            true => attempt::repeat::<Version7>(node, run),
-            false => attempt::repeat::<Sound>(node, run),
+            true => attempt::replay::<Version7>(node, run),
+            false => attempt::replay::<Sound>(node, run),
         }
     }
 
-    fn listing(&self, node: NodeId, run: &ListingRun) -> Result<Checked, Wrong> {
-        self.layouts.replicas(node, (run.partition, run.view), &run.sets)?;
+    fn listing(&self, node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
+        self.layouts
+            .check_replicas(node, (run.partition, run.view), &run.sets)?;
         pages::listing(node, run)
     }
 
-    fn placed(&self, node: NodeId, run: &PlaceRun) -> Result<Checked, Wrong> {
-        self.layouts.replicas(node, (run.partition, run.view), &run.sets)?;
-        blocks::placed(node, run)
+    fn check_placement(&self, node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
+        self.layouts
+            .check_replicas(node, (run.partition, run.view), &run.sets)?;
+        blocks::check_placement(node, run)
     }
 
-    fn judged(&self, node: NodeId, step: &JudgedStep) -> Result<(), Wrong> {
-        self.layouts.replicas(node, (step.partition, step.view), &step.sets)?;
-        forgetting::judged(node, step)
+    fn check_purge_decisions(&self, node: NodeId, step: &PurgeDecisionStep) -> Result<(), Mismatch> {
+        self.layouts
+            .check_replicas(node, (step.partition, step.view), &step.sets)?;
+        purge::check_decisions(node, step)
     }
 
-    fn refused(&self, node: NodeId, step: &RefusedStep, tally: &mut Tally) -> Result<(), Wrong> {
+    fn check_rejection(&self, node: NodeId, step: &RefusedStep, tally: &mut ReplayCounts) -> Result<(), Mismatch> {
         let request = Request::of(node, step.partition, &step.key, step.shown);
         self.admit(&request, Err(step.said), tally).map(|_| ())
     }
 
-    fn page(&self, node: NodeId, step: &PageStep, tally: &mut Tally) -> Result<(), Wrong> {
+    fn page(&self, node: NodeId, step: &PageStep, tally: &mut ReplayCounts) -> Result<(), Mismatch> {
         let request = Request::of(node, step.partition, &step.from, step.shown);
         self.admit(&request, Ok((step.view, step.entered)), tally)?;
         scans::page(node, step, &self.rows)
     }
 
-    fn reported(&self, node: NodeId, step: &ReportStep) -> Result<(), Wrong> {
+    fn check_report(&self, node: NodeId, step: &ReportStep) -> Result<(), Mismatch> {
         self.layouts.may_forget(node, step.partition, &step.grounds)?;
-        self.rows.reported(node, step)
+        self.rows.check_report(node, step)
     }
 
-    fn forgotten(&mut self, node: NodeId, gone: ForgottenRow) -> Result<(), Wrong> {
-        self.layouts.may_forget(node, gone.partition, &gone.grounds)?;
-        self.rows.forgotten(node, gone)
+    fn check_purge(&mut self, node: NodeId, purged: PurgedRow) -> Result<(), Mismatch> {
+        self.layouts.may_forget(node, purged.partition, &purged.grounds)?;
+        self.rows.check_purge(node, purged)
     }
 
-    /// What is known of layouts is told.
-    fn begins(&mut self, node: NodeId, all: LayoutsKnown) -> Result<(), Wrong> {
-        let place = std::mem::replace(&mut self.place, Beginning::Midway);
-        self.layouts.is(node, all, place)
+    /// Handles a snapshot of the node's layout state.
+    fn check_snapshot(&mut self, node: NodeId, all: LayoutsKnown) -> Result<(), Mismatch> {
+        let place = std::mem::replace(&mut self.place, SnapshotPosition::Midway);
+        self.layouts.check_snapshot(node, all, place)
     }
 
-    fn learns(&mut self, node: NodeId, step: &LayoutsStep) -> Result<(), Wrong> {
+    fn check_layout_change(&mut self, node: NodeId, step: &LayoutsStep) -> Result<(), Mismatch> {
         let entered = self.layouts.step(node, step)?;
         self.rows.entered(entered, step.written_at);
         Ok(())
     }
 
-    fn cleared(&mut self, node: NodeId, step: &ClearedStep) -> Result<(), Wrong> {
-        self.layouts.cleared(node, step)?;
+    fn check_cleared(&mut self, node: NodeId, step: &ClearedStep) -> Result<(), Mismatch> {
+        self.layouts.check_cleared(node, step)?;
         self.rows.cleared(step.partition, step.entered);
         Ok(())
     }
 
-    /// Something is missing here.
-    fn forget(&mut self) {
-        self.place = Beginning::Midway;
-        self.rows.forget();
+    /// Discards all tracked state after a gap in the trace.
+    fn reset(&mut self) {
+        self.place = SnapshotPosition::Midway;
+        self.rows.reset();
         self.ballots = Ballots::default();
         self.layouts = Layouts::default();
         self.blocks = Blocks::default();
@@ -176,17 +189,17 @@ impl Node {
     fn crashed(&mut self) {
         self.ballots.crashed(self.rows.durable());
         self.layouts.crashed(self.rows.durable());
-        // What went last may be here again.
+        // The crash may have undone the latest deletions.
         self.blocks = Blocks::default();
         self.rows.crashed();
     }
 }
 
-/// Takes all steps of these parts again. Parts of one node must follow each other in the order of their names.
-pub fn replay(parts: impl IntoIterator<Item = Part>) -> Replayed {
+/// Replays all steps in these parts. The parts of each node must be ordered by name.
+pub fn replay(parts: impl IntoIterator<Item = Part>) -> ReplayReport {
     let mut replay = Replay::default();
     let divergence = parts.into_iter().find_map(|part| replay.part(&part).err());
-    Replayed {
+    ReplayReport {
         tally: replay.tally,
         divergence: divergence.map(|divergence| *divergence),
     }
@@ -194,7 +207,7 @@ pub fn replay(parts: impl IntoIterator<Item = Part>) -> Replayed {
 
 #[derive(Default)]
 struct Replay {
-    tally: Tally,
+    tally: ReplayCounts,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -206,7 +219,10 @@ impl Replay {
         };
         let mut frames = Frames::of(&part.bytes).map_err(|wrong| at(0, wrong))?;
         self.tally.files += 1;
-        let Some(node) = self.beginning(&mut frames, part.number).map_err(|wrong| at(0, wrong))? else {
+        let Some(node) = self
+            .read_header(&mut frames, part.number)
+            .map_err(|wrong| at(0, wrong))?
+        else {
             return Ok(());
         };
         self.nodes.entry(node).or_default().is_version_7 = part.is_version_7();
@@ -225,8 +241,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Whose part it is; `None` if the node that began it ended before it said so.
-    fn beginning(&mut self, frames: &mut Frames<'_>, number: u64) -> Result<Option<NodeId>, Wrong> {
+    /// Reads the first record, which identifies the node. Returns `None` if the node stopped before it wrote that
+    /// record.
+    fn read_header(&mut self, frames: &mut Frames<'_>, number: u64) -> Result<Option<NodeId>, Mismatch> {
         let record = match frames.next()? {
             Contents::Record(record) => Some(*record),
             Contents::Step(..) => None,
@@ -236,13 +253,13 @@ impl Replay {
             }
         };
         let Some(Record::Opened(opened)) = record else {
-            return Err(Wrong::form("the first record must identify the node"));
+            return Err(Mismatch::malformed("the first record must identify the node"));
         };
-        self.opened(opened, number);
+        self.start_part(opened, number);
         Ok(Some(opened.node))
     }
 
-    fn step(&mut self, step: &RowStep, aftermath: Aftermath, node: NodeId) -> Result<(), Wrong> {
+    fn step(&mut self, step: &RowStep, aftermath: RowCommit, node: NodeId) -> Result<(), Mismatch> {
         let known = self.nodes.entry(node).or_default();
         let request = Request::of(node, step.partition, &step.key, step.shown);
         let admitted = known.admit(&request, Ok((step.view, step.entered)), &mut self.tally)?;
@@ -257,91 +274,105 @@ impl Replay {
         Ok(())
     }
 
-    fn record(&mut self, record: Record, node: NodeId) -> Result<(), Wrong> {
+    fn record(&mut self, record: Record, node: NodeId) -> Result<(), Mismatch> {
         let known = self.nodes.entry(node).or_default();
         let tally = &mut self.tally;
-        let kind = Tally::kind(&record);
+        let kind = ReplayCounts::kind(&record);
         let checked = match record {
             Record::Attempt(run) => known.attempt(node, &run)?,
             Record::Listing(run) => known.listing(node, &run)?,
-            Record::Placed(run) => known.placed(node, &run)?,
+            Record::Placed(run) => known.check_placement(node, &run)?,
             Record::Sync(run) => sync::sync(node, &run)?,
-            Record::Pulled(run) => blocks::pulled(node, &run)?,
+            Record::Pulled(run) => blocks::check_pull(node, &run)?,
             Record::Election(run) => attempt::candidacy(node, &run)?,
             Record::Deletion(run) => deletion::deletion(node, &run)?,
-            Record::Kept(run) => known.blocks.kept(node, &run)?,
-            Record::Elector(step) => known.ballots.step(node, &step).map(Checked::alone)?,
-            Record::Refused(step) => known.refused(node, &step, tally).map(Checked::alone)?,
-            Record::Page(step) => known.page(node, &step, tally).map(Checked::alone)?,
-            Record::Released(step) => known.blocks.released(node, &step).map(Checked::alone)?,
-            Record::Deleted(step) => known.blocks.deleted(node, &step).map(Checked::alone)?,
-            Record::Fate(step) => blocks::fate(node, &step).map(Checked::alone)?,
-            Record::Judged(step) => known.judged(node, &step).map(Checked::alone)?,
-            Record::Reported(step) => known.reported(node, &step).map(Checked::alone)?,
-            Record::Forgotten(gone) => known.forgotten(node, gone).map(Checked::alone)?,
-            Record::Raised(step) => known.rows.raised(node, &step).map(Checked::alone)?,
-            Record::Known(all) => known.begins(node, all).map(Checked::alone)?,
-            Record::Layouts(step) => known.learns(node, &step).map(Checked::alone)?,
-            Record::Cleared(step) => known.cleared(node, &step).map(Checked::alone)?,
+            Record::Kept(run) => known.blocks.check_store(node, &run)?,
+            Record::Elector(step) => known.ballots.step(node, &step).map(MachineCounts::single_step)?,
+            Record::Refused(step) => known
+                .check_rejection(node, &step, tally)
+                .map(MachineCounts::single_step)?,
+            Record::Page(step) => known.page(node, &step, tally).map(MachineCounts::single_step)?,
+            Record::Released(step) => known
+                .blocks
+                .check_release(node, &step)
+                .map(MachineCounts::single_step)?,
+            Record::Deleted(step) => known
+                .blocks
+                .check_deletion(node, &step)
+                .map(MachineCounts::single_step)?,
+            Record::Fate(step) => blocks::check_upload(node, &step).map(MachineCounts::single_step)?,
+            Record::Judged(step) => known
+                .check_purge_decisions(node, &step)
+                .map(MachineCounts::single_step)?,
+            Record::Reported(step) => known.check_report(node, &step).map(MachineCounts::single_step)?,
+            Record::Forgotten(purged) => known.check_purge(node, purged).map(MachineCounts::single_step)?,
+            Record::Raised(step) => known.rows.raised(node, &step).map(MachineCounts::single_step)?,
+            Record::Known(all) => known.check_snapshot(node, all).map(MachineCounts::single_step)?,
+            Record::Layouts(step) => known.check_layout_change(node, &step).map(MachineCounts::single_step)?,
+            Record::Cleared(step) => known.check_cleared(node, &step).map(MachineCounts::single_step)?,
             Record::Copied {
                 partition,
                 entered,
                 key,
             } => {
-                known.rows.forget_row((partition, entered, key));
-                Checked::default()
+                known.rows.untrack_row((partition, entered, key));
+                MachineCounts::default()
             }
             Record::Lost(records) => {
                 tally.lost = tally.lost.saturating_add(records);
-                known.forget();
-                Checked::default()
+                known.reset();
+                MachineCounts::default()
             }
             Record::Closed => {
                 known.is_closed = true;
-                Checked::default()
+                MachineCounts::default()
             }
             Record::Opened(_) | Record::Row(_) => {
-                return Err(Wrong::form("only the first record may identify the node"));
+                return Err(Mismatch::malformed("only the first record may identify the node"));
             }
         };
-        tally.ran(checked, kind);
+        tally.add(checked, kind);
         Ok(())
     }
 
-    /// What the part before left is where this one goes on, unless something is missing between them.
-    fn opened(&mut self, opened: Opened, number: u64) {
+    /// Starts a part. It continues from the state that the previous part left, unless there is a gap between them.
+    fn start_part(&mut self, opened: Opened, number: u64) {
         let known = self.nodes.entry(opened.node).or_default();
         let is_next = known.last.is_some() && known.number.checked_add(1) == Some(number);
-        let goes_on = known
+        let continues = known
             .last
             .is_some_and(|last| last.life == opened.life && last.part.checked_add(1) == Some(opened.part));
-        let begins = opened.part == 0;
-        match (is_next, goes_on, begins) {
+        let is_first_part = opened.part == 0;
+        match (is_next, continues, is_first_part) {
             (true, true, false) => {}
             (true, false, true) if known.is_closed => known.reopened(),
             (true, false, true) => known.crashed(),
             (true | false, ..) => {
-                self.tally.gaps += u64::from(known.last.is_some() || !begins);
-                known.forget();
+                self.tally.gaps += u64::from(known.last.is_some() || !is_first_part);
+                known.reset();
             }
         }
-        known.place = if begins { Beginning::OfALife } else { Beginning::Midway };
-        self.tally.lives += u64::from(begins);
+        known.place = if is_first_part {
+            SnapshotPosition::Startup
+        } else {
+            SnapshotPosition::Midway
+        };
+        self.tally.lives += u64::from(is_first_part);
         known.is_closed = false;
         known.last = Some(opened);
         known.number = number;
     }
 }
 
-impl Wrong {
-    /// A record lacks a value.
+impl Mismatch {
+    /// Returns the mismatch for a record that refers to a value that it does not contain.
     fn missing() -> Self {
-        Wrong::form("every value that a record mentions must be in it")
+        Mismatch::malformed("every value that a record mentions must be in it")
     }
 
-    /// The trace is not made as traces are.
-    fn form(what: &str) -> Self {
-        Wrong {
+    /// Returns the mismatch for a malformed trace.
+    fn malformed(what: &str) -> Self {
+        Mismatch {
             machine: "the trace itself".to_owned(),
             input: "reading it".to_owned(),
             expected: what.to_owned(),
@@ -350,9 +381,10 @@ impl Wrong {
     }
 }
 
-impl Replayed {
-    /// A word about rows, if there was none of them: few keys may all be among those that are not recorded.
-    fn left_out(&self) -> &'static str {
+impl ReplayReport {
+    /// Returns a hint if no row operation was recorded, which can happen if the sample includes none of the keys in
+    /// use.
+    fn sampling_hint(&self) -> &'static str {
         match (self.tally.steps, self.tally.attempts) {
             (0, 0) => {
                 "\nNO OBJECT OPERATIONS were recorded. Nodes record `trace_percent` percent of rows, 3 by default; \
@@ -362,15 +394,15 @@ impl Replayed {
         }
     }
 
-    /// Did everything come out as it was recorded?
+    /// Returns whether at least one record was checked and all records matched.
     pub fn is_good(&self) -> bool {
-        self.divergence.is_none() && self.tally.is_any()
+        self.divergence.is_none() && self.tally.has_checked_any()
     }
 }
 
 impl Display for Divergence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Wrong {
+        let Mismatch {
             machine,
             input,
             expected,
@@ -384,12 +416,16 @@ impl Display for Divergence {
     }
 }
 
-impl Display for Replayed {
+impl Display for ReplayReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.divergence {
             Some(divergence) => write!(f, "{divergence}\nchecked before that: {}", self.tally),
             None if !self.is_good() => f.write_str("there is nothing to check in this trace"),
-            None => write!(f, "all steps match: {}{}", self.tally, self.left_out()),
+            None => write!(f, "all steps match: {}{}", self.tally, self.sampling_hint()),
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{Mismatch as Wrong, ReplayCounts as Tally, ReplayReport as Replayed, read_directory as read_folder};

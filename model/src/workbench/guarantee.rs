@@ -1,36 +1,38 @@
-//! What a protocol may promise to its clients.
+//! The guarantees that a protocol can give to its clients.
 //!
-//! Guarantees differ in one thing only: *which* facts of the form "this operation was answered before that one began"
-//! count. A history keeps a guarantee if its operations can be put in one order that respects the facts that count, and
-//! in which each read finds what the writes before it left. [`crate::search::history`] looks for that order.
+//! The consistency guarantees differ only in which real-time orderings, of the form "this operation completed before
+//! that one started", they respect. A history satisfies a guarantee if its operations have a total order that respects
+//! those orderings, and in which each read returns the result of the preceding writes. [`crate::search::history`]
+//! searches for that order.
 
 use trellis_spec::register::WriteMode;
 
 use super::state::Progress;
 use super::{Protocol, State};
-use crate::operations::script::{Deed, Kind, Script};
+use crate::operations::script::{Kind, Script, ScriptOp};
 use crate::operations::value::OpIndex;
 use crate::search::history::{self, Entry};
 
-/// What is promised.
+/// A property that is checked in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guarantee {
-    /// All facts count.
+    /// All real-time orderings are respected.
     Linearizable,
-    /// Facts about what one client did count: nobody notices who does not talk to others.
+    /// Only the order of each client's own operations is respected. Clients can detect the difference from
+    /// linearizability only by communicating with each other.
     Sequential,
-    /// What began after a write was answered does not miss it.
+    /// An operation that starts after a write was acknowledged is ordered after that write.
     ReadAfterWrite,
-    /// What began after a read was answered finds nothing older.
+    /// A read that starts after another read has returned does not return an older value.
     MonotonicReads,
-    /// Where nothing is under way, all live members of the newest configuration hold the same.
+    /// When nothing is in flight, all live members of the newest configuration hold the same value.
     Converges,
-    /// What the protocol itself says of every state, in these words.
+    /// The protocol's own invariant with this name. See [`Protocol::satisfies`].
     Invariant(&'static str),
 }
 
 impl Guarantee {
-    /// In words.
+    /// The name that is used in output.
     pub fn name(self) -> &'static str {
         match self {
             Guarantee::Linearizable => "linearizable",
@@ -42,7 +44,7 @@ impl Guarantee {
         }
     }
 
-    /// Does a state keep it?
+    /// Whether the guarantee holds in a state.
     pub fn holds<P: Protocol>(self, protocol: &P, script: &Script, state: &State<P>) -> bool {
         match self {
             Guarantee::Converges => converged(state),
@@ -53,7 +55,7 @@ impl Guarantee {
         }
     }
 
-    fn counts(self, earlier: &Deed, later: &Deed) -> bool {
+    fn respects_order(self, earlier: &ScriptOp, later: &ScriptOp) -> bool {
         match self {
             Guarantee::Linearizable => true,
             Guarantee::Sequential => earlier.client == later.client,
@@ -65,7 +67,7 @@ impl Guarantee {
 
     fn entries<P: Protocol>(self, script: &Script, state: &State<P>) -> Vec<Entry> {
         let numbered = (0_u8..).zip(script.deeds.iter().zip(&state.ops));
-        let entry = |(op, (deed, progress)): (u8, (&Deed, &Progress<P::Client>))| {
+        let entry = |(op, (deed, progress)): (u8, (&ScriptOp, &Progress<P::Client>))| {
             let (outcome, after) = match progress {
                 Progress::Waiting => return None,
                 Progress::Running { after, .. } => (None, *after),
@@ -77,22 +79,22 @@ impl Guarantee {
                 key: deed.key,
                 author: OpIndex(op),
                 outcome,
-                after: after & self.facts(script, deed),
+                after: after & self.ordered_before(script, deed),
                 attempts: 1,
             })
         };
         numbered.filter_map(entry).collect()
     }
 
-    /// The operations whose being earlier counts, as bits.
-    fn facts(self, script: &Script, later: &Deed) -> u16 {
+    /// A bit mask of the operations that must be ordered before `later` if they completed before it started.
+    fn ordered_before(self, script: &Script, later: &ScriptOp) -> u16 {
         let earlier = script.deeds.iter().enumerate();
-        let counted = earlier.filter(|(_, earlier)| self.counts(earlier, later));
-        counted.map(|(op, _)| 1 << op).sum()
+        let respected = earlier.filter(|(_, earlier)| self.respects_order(earlier, later));
+        respected.map(|(op, _)| 1 << op).sum()
     }
 }
 
-fn is_read(deed: &Deed) -> bool {
+fn is_read(deed: &ScriptOp) -> bool {
     matches!(deed.kind, Kind::Read | Kind::Head)
 }
 

@@ -1,22 +1,25 @@
-//! The workbench: a replication protocol in one small file, and everything around it for nothing.
+//! The workbench: checks and measures replication protocols that are each written in one small file.
 //!
-//! A [`Protocol`] says what a node does with a message, how a client begins an operation, and what it makes of the
-//! answers. From that come a world for the model checker with crashes, delays, lost answers and suspicions
-//! ([`world::Bench`]), guarantees to check in it ([`guarantee::Guarantee`]), ways through it as transcripts and pictures, a
-//! run in simulated time ([`Run`](measure::run::Run)), and a sheet of what operations cost and what they survive ([`Sheet`](measure::sheet::Sheet)).
-//! [`compare`](crate::protocols::compare) puts all protocols side by side.
+//! A [`Protocol`] defines how a node handles a message, how a client starts an operation, and how it handles the
+//! responses. From that definition, the workbench provides:
 //!
-//! Each protocol's file ([`protocols`](crate::protocols)) ends with its claims, those that it is known *not* to fulfil among them, and its mutants. All of
-//! them keep one register for clients; manifests and transfers of data are not their subject.
+//! - a world for the model checker, with crashes, delays, lost responses and suspected nodes ([`world::Bench`]);
+//! - guarantees to check in that world ([`guarantee::Guarantee`]), and counterexamples as transcripts and diagrams;
+//! - a simulation with message delays ([`Run`](measure::run::Run)), and the costs and availability that it measures
+//!   ([`Sheet`](measure::sheet::Sheet)).
+//!
+//! Each file in [`protocols`](crate::protocols) ends with its claims, including the guarantees that the protocol is
+//! known to violate, and its mutants. [`compare`](crate::protocols::compare) tabulates the results. The protocols
+//! provide registers to their clients; manifests and bulk data transfers are out of scope.
 
 pub mod causality;
+pub mod context;
+mod diagram;
 pub mod guarantee;
-pub mod here;
 pub mod measure;
 mod narrate;
 pub mod show;
 pub mod state;
-mod tell;
 pub mod trial;
 pub mod world;
 
@@ -39,7 +42,11 @@ moved! {
 use std::fmt::{self, Debug, Formatter};
 use std::hash::Hash;
 
-pub use here::{Config, Here, Nodes, Party, Place, Sent};
+#[doc(hidden)]
+pub use context as here;
+#[doc(hidden)]
+pub use context::Context as Here;
+pub use context::{Config, Context, Nodes, Party, Place, Sent};
 use show::{fields, words};
 pub use state::State;
 use world::Action;
@@ -48,53 +55,59 @@ use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::OpIndex;
 
-/// A replication protocol of one register.
+/// A replication protocol for one register.
 ///
-/// Two laws. A message that changes nothing where it arrives, and whose answers nobody awaits, never will: worlds throw such
-/// messages away. And what comes of a client's round does not depend on the order of its answers. `tests/model/crosscheck.rs`
-/// searches without what relies on them.
+/// The search's reductions require two properties of every implementation:
+///
+/// 1. If a message changes neither its recipient nor, through the responses, any client, it will not do so later
+///    either. Worlds discard such messages.
+/// 2. The result of a client's round does not depend on the order of the responses.
+///
+/// `tests/model/crosscheck.rs` repeats searches without these reductions.
 pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static {
-    /// What is sent.
+    /// A message between two parties.
     type Message: Datum + Ord;
-    /// What a node keeps; at first, what it is by default.
+    /// A node's state. The default value is the initial state.
     type Node: Datum + Default;
-    /// An operation in flight, at its client or coordinator.
+    /// The state of an operation in flight, on its client or coordinator.
     type Client: Datum;
 
-    /// What it expects of links between nodes.
+    /// The protocol's assumption about message order.
     const LINKS: Links;
-    /// Whether its nodes are replaced when they fail.
+    /// How failed nodes are replaced.
     const MEMBERSHIP: Membership;
-    /// Where nodes join, if they may.
+    /// The position of a joining node, if nodes can join.
     const NEWCOMERS: Place = Place::Last;
-    /// Whether an operation may depend on what the register holds.
+    /// Whether the protocol supports conditional writes.
     const CONDITIONS: Conditions;
     /// Whether a client keeps its state from one operation to the next. See [`Protocol::resume`].
     const SESSIONS: bool = false;
 
-    /// A client begins an operation.
-    fn begin(&self, request: Request, here: &mut Here<'_, Self::Message>) -> Self::Client;
+    /// Starts an operation on a client.
+    fn begin(&self, request: Request, ctx: &mut Context<'_, Self::Message>) -> Self::Client;
     /// Starts a later operation of a session, given the client's state at the end of its previous operation.
-    fn resume(&self, _session: Self::Client, request: Request, here: &mut Here<'_, Self::Message>) -> Self::Client {
-        self.begin(request, here)
+    fn resume(&self, _session: Self::Client, request: Request, ctx: &mut Context<'_, Self::Message>) -> Self::Client {
+        self.begin(request, ctx)
     }
-    /// A node handles a message.
-    fn serve(&self, node: &mut Self::Node, from: Party, message: Self::Message, here: &mut Here<'_, Self::Message>);
-    /// A client hears a message, and may be done.
+    /// Handles a message on a node.
+    fn serve(&self, node: &mut Self::Node, from: Party, message: Self::Message, ctx: &mut Context<'_, Self::Message>);
+    /// Handles a message on a client. Returns the outcome if the operation has finished.
     fn hear(
         &self,
         client: &mut Self::Client,
         from: Party,
         message: Self::Message,
-        here: &mut Here<'_, Self::Message>,
+        ctx: &mut Context<'_, Self::Message>,
     ) -> Option<Outcome>;
-    /// A node that knew `old` hears of a newer configuration. One that joins was not in `old`, and holds nothing yet.
-    fn reconfigured(&self, _node: &mut Self::Node, _old: &Config, _here: &mut Here<'_, Self::Message>) {}
-    /// What a node holds; if it has a field of this name, what that says.
+    /// Handles a configuration that is newer than `old`, the one that the node knew before. A joining node is not in
+    /// `old`, and is still in its initial state.
+    fn reconfigured(&self, _node: &mut Self::Node, _old: &Config, _here: &mut Context<'_, Self::Message>) {}
+    /// The value that a node holds. If the node has a field named `value`, this must match it, because only one of the
+    /// two is displayed.
     fn value(node: &Self::Node) -> Option<OpIndex>;
-    /// How many values travel in a message.
+    /// The number of values that a message carries.
     fn payload(message: &Self::Message) -> usize;
-    /// What must be true of every state, besides what is guaranteed to clients.
+    /// The protocol's own invariant, which is checked in addition to the guarantees to clients.
     fn invariant(&self, _state: &State<Self>) -> bool {
         true
     }
@@ -107,74 +120,74 @@ pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'stati
         true
     }
 
-    /// A message for people. This and what follows is written only where the words that [`show`] finds read badly.
+    /// Formats a message. Override the `show_` methods only if the default text from [`show`] is hard to read.
     fn show_message(message: &Self::Message) -> String {
         words(message)
     }
-    /// What a node keeps for people: names, each with what is so; nothing, if that is so by default.
+    /// Formats a node's state as pairs of a column name and a cell. A cell is empty if its field has the default value.
     fn show_node(node: &Self::Node) -> Vec<(String, String)> {
         fields(node)
     }
-    /// How far an operation is for people.
+    /// Formats the progress of an operation.
     fn show_client(client: &Self::Client) -> String {
         words(client)
     }
 }
 
-/// What states are made of.
+/// The bounds on every component of a state.
 pub trait Datum: Clone + Debug + Eq + Hash + Send + Sync + 'static {}
 
 impl<T: Clone + Debug + Eq + Hash + Send + Sync + 'static> Datum for T {}
 
-/// What is expected of links.
+/// A protocol's assumption about message order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
-    /// Messages overtake each other.
+    /// Messages can overtake each other.
     Unordered,
-    /// What one party sends to another arrives in order, or not at all from some point on.
+    /// Messages from one party to another arrive in order. If one is lost, all later ones are lost too.
     Ordered,
 }
 
-/// Are nodes replaced when they fail?
+/// How failed nodes are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// No: what a minority holds up does not matter.
+    /// Nodes are never replaced. The protocol tolerates the failure of a minority instead.
     Fixed,
-    /// A configuration service, which is taken to be one process that never fails, removes whom it suspects, and
-    /// may add nodes.
+    /// A configuration service removes the nodes that it suspects, and may add nodes. It is modelled as one process
+    /// that never fails.
     Service,
-    /// The nodes decide on it themselves. The world's configurations only say whom somebody suspects; a node hears of it
-    /// at any moment, and what follows is up to the protocol.
+    /// The nodes manage the membership themselves. The world's configurations only record which nodes are suspected. A
+    /// node can learn of a suspicion at any moment, and the protocol decides how to react.
     Shards,
 }
 
-/// May an operation depend on what the register holds?
+/// Whether a protocol supports conditional writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conditions {
-    /// Yes: one of several creators wins.
+    /// It does: of several clients that create the value, only one succeeds.
     Offered,
-    /// No: such a register cannot decide between two that find the same.
+    /// It does not, because it cannot choose between two writers that have read the same value.
     NotOffered,
 }
 
-/// An operation that a client wants done.
+/// An operation that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Request {
-    /// Which. Its value, if it writes one, is called the same.
+    /// The operation's index, which also identifies the value that it writes.
     pub op: OpIndex,
-    /// What.
+    /// The kind of operation.
     pub kind: Kind,
 }
 
 impl Debug for Request {
-    /// As transcripts have it.
+    /// Uses the notation of transcripts.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{} by {:?}", self.kind, self.op)
     }
 }
 
 impl Request {
-    /// What it leaves in a register that holds `current`, and what its client is told.
+    /// Applies the request to a register that holds `current`. Returns the new value and the client's outcome.
     pub fn apply(self, current: Option<OpIndex>) -> (Option<OpIndex>, Outcome) {
         match self.kind {
             Kind::Write => (Some(self.op), Outcome::Wrote),
@@ -187,7 +200,7 @@ impl Request {
         }
     }
 
-    /// Does it leave everything as it is?
+    /// Whether the request is a read.
     pub fn is_read(self) -> bool {
         matches!(self.kind, Kind::Read | Kind::Head)
     }

@@ -1,4 +1,4 @@
-//! States and steps of a world of the workbench, for people.
+//! Formats the states and steps of a workbench world as text.
 
 use std::fmt::{self, Debug, Formatter};
 
@@ -11,17 +11,17 @@ use crate::worlds::rows::Table;
 use crate::worlds::rows::show::show_outcome;
 
 impl<P: Protocol> Bench<P> {
-    /// One step in a line, and who is told what.
+    /// Describes a step in one line, including the responses that clients receive.
     pub(super) fn narrate(&self, last: &State<P>, action: Action) -> String {
-        let mut parts = Vec::from_iter(self.begins(action));
+        let mut parts = Vec::from_iter(self.describe_start(action));
         match self.handled(last, action) {
-            Some(envelope) => parts.push(sent::<P>(&envelope)),
-            None => parts.push(self.happening(action)),
+            Some(envelope) => parts.push(show_envelope::<P>(&envelope)),
+            None => parts.push(self.describe_fault(action)),
         }
         let lost = if action.loses_answer() { " (lost)" } else { "" };
-        let answers = self.answers(last, action);
-        parts.extend(answers.iter().map(|answer| sent::<P>(answer) + lost));
-        parts.extend(self.told(last, action).into_iter().map(|(_, told)| told));
+        let responses = self.responses(last, action);
+        parts.extend(responses.iter().map(|response| show_envelope::<P>(response) + lost));
+        parts.extend(self.completions(last, action).into_iter().map(|(_, text)| text));
         parts.join("; ")
     }
 
@@ -37,8 +37,8 @@ impl<P: Protocol> Bench<P> {
         }
     }
 
-    /// Which operation begins, if one does.
-    pub(super) fn begins(&self, action: Action) -> Option<String> {
+    /// Describes the operation that the action starts, if any.
+    pub(super) fn describe_start(&self, action: Action) -> Option<String> {
         match action {
             Action::Begin(start, _) => {
                 let starts = format!("#{} starts to {}", start.op.0, self.request(start.op).kind);
@@ -51,8 +51,8 @@ impl<P: Protocol> Bench<P> {
         }
     }
 
-    /// What happens to a node without a message.
-    pub(super) fn happening(&self, action: Action) -> String {
+    /// Describes an action that delivers no message, such as a crash or a membership change.
+    pub(super) fn describe_fault(&self, action: Action) -> String {
         match (action, P::MEMBERSHIP) {
             (Action::Begin(..) | Action::Deliver(..), _) => String::new(),
             (Action::Crash(node), _) => format!("node {node} crashes"),
@@ -68,26 +68,26 @@ impl<P: Protocol> Bench<P> {
         }
     }
 
-    /// The operations whose clients are answered in a step, and with what.
-    pub(super) fn told(&self, last: &State<P>, action: Action) -> Vec<(OpIndex, String)> {
+    /// The operations that complete in a step, each with a description of its outcome.
+    pub(super) fn completions(&self, last: &State<P>, action: Action) -> Vec<(OpIndex, String)> {
         let mut next = last.clone();
         self.apply(&mut next, action);
         let ops = (0..next.ops.len() as u8).map(OpIndex);
-        let told = ops.filter(|op| last.outcome(*op).is_none()).filter_map(|op| {
+        let completed = ops.filter(|op| last.outcome(*op).is_none()).filter_map(|op| {
             let outcome = next.outcome(op)?;
             Some((op, format!("#{} returns: {}", op.0, show_outcome(outcome))))
         });
-        told.collect()
+        completed.collect()
     }
 }
 
 impl<P: Protocol> State<P> {
-    /// Nodes from top to bottom, what they keep from left to right; messages and operations below.
+    /// A table with a row for each node and a column for each field. Messages and operations are listed below it.
     pub(super) fn table(&self) -> Table {
         let show =
             |replica: &Option<Replica<P::Node>>| replica.iter().flat_map(|kept| self.show_replica(kept)).collect();
         let shown: Vec<Vec<(String, String)>> = self.nodes.iter().map(show).collect();
-        // What is everywhere as at first needs no column.
+        // Omit the fields that have their default value on every node.
         let mut columns: Vec<&str> = Vec::new();
         for (name, _) in shown.iter().flatten() {
             let is_shown = |(column, cell): &(String, String)| column == name && !cell.is_empty();
@@ -109,12 +109,12 @@ impl<P: Protocol> State<P> {
         Table {
             head: head.into_iter().map(str::to_owned).collect(),
             rows: shown.iter().enumerate().map(row).collect(),
-            below: self.below(),
+            below: self.footer(),
         }
     }
 
-    /// The value, all else that a node keeps, and what it knows of the others, each with its name. A field that is called
-    /// `value` is the value, and not shown twice.
+    /// The named cells of a node's row: its value, its other fields, and its knowledge of the membership. A field named
+    /// `value` is not shown a second time.
     fn show_replica(&self, Replica { epoch, kept }: &Replica<P::Node>) -> Vec<(String, String)> {
         let value = P::value(kept).map_or_else(|| "nothing".to_owned(), |by| format!("#{}'s", by.0));
         let mut cells = vec![("value".to_owned(), value)];
@@ -132,7 +132,7 @@ impl<P: Protocol> State<P> {
         cells
     }
 
-    fn below(&self) -> Vec<String> {
+    fn footer(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if P::MEMBERSHIP == Membership::Service {
             let configs = self.configs.iter();
@@ -140,7 +140,7 @@ impl<P: Protocol> State<P> {
             lines.extend(configs.map(show));
         }
         let flight = self.flight.iter();
-        lines.extend(flight.map(|envelope| format!("in flight from {}", sent::<P>(envelope))));
+        lines.extend(flight.map(|envelope| format!("in flight from {}", show_envelope::<P>(envelope))));
         let ops = self.ops.iter().enumerate();
         lines.extend(ops.map(|(op, progress)| match progress {
             Progress::Waiting => format!("#{op}: queued"),
@@ -162,12 +162,12 @@ impl<P: Protocol> Debug for State<P> {
     }
 }
 
-/// A message with who sent it to whom.
-fn sent<P: Protocol>(Envelope { from, to, message, .. }: &Envelope<P::Message>) -> String {
+/// Formats a message with its sender and recipient.
+fn show_envelope<P: Protocol>(Envelope { from, to, message, .. }: &Envelope<P::Message>) -> String {
     format!("{} to {}: {}", name(*from), name(*to), P::show_message(message))
 }
 
-/// What one calls a party.
+/// The name of a party in transcripts.
 pub(super) fn name(party: Party) -> String {
     match party {
         Party::Node(node) => format!("node {node}"),

@@ -1,68 +1,68 @@
-//! Values in words, so that nobody has to write how a protocol is shown.
+//! Formats values as readable text, so that a protocol needs no display code.
 //!
-//! They are made of what `{:?}` writes, which every value has: `Promise(3, Version { number: 1, by: Some(#0) })` becomes
-//! `promise 3, (number 1, by #0)`. Types lose their names, variants keep them. Inside of a value nothing tells the one from
-//! the other where braces follow, and the name is taken for a type's: a variant that others hold has parentheses.
+//! The text is derived from the `Debug` output: `Promise(3, Version { number: 1, by: Some(#0) })` becomes `promise 3,
+//! (number 1, by #0)`. Type names are dropped, and variant names are kept. Inside another value, a struct variant
+//! cannot be distinguished from a struct and loses its name, so nested enums should use tuple variants.
 
 use std::any::type_name;
 use std::fmt::Debug;
 
-/// A value in words.
+/// Formats a value as readable text.
 pub fn words<T: Debug>(value: &T) -> String {
-    let shown = Shown::of(value);
-    let words = shown.words("", Nesting::Alone);
-    if shown.has_fields() && !type_name::<T>().ends_with(&shown.name) {
-        format!("{} {words}", spoken(&shown.name))
+    let tree = DebugTree::of(value);
+    let words = tree.words("", Nesting::Alone);
+    if tree.has_fields() && !type_name::<T>().ends_with(&tree.name) {
+        format!("{} {words}", lowercase_words(&tree.name))
     } else {
         words
     }
 }
 
-/// The fields of a value, each with its name and in words; without words where it is what it is by default. What has no
-/// fields is shown as one.
+/// Formats each field of a value as a name and a text. The text is empty if the field has its default value. A value
+/// without named fields is treated as a single field.
 pub fn fields<T: Debug + Default>(value: &T) -> Vec<(String, String)> {
-    let (shown, usual) = (Shown::of(value), Shown::of(&T::default()));
-    if !shown.has_fields() || shown.name != usual.name {
-        let words = if shown == usual { String::new() } else { words(value) };
+    let (tree, default) = (DebugTree::of(value), DebugTree::of(&T::default()));
+    if !tree.has_fields() || tree.name != default.name {
+        let words = if tree == default { String::new() } else { words(value) };
         return vec![("keeps".to_owned(), words)];
     }
-    let fields = shown.parts.iter().zip(&usual.parts).map(|(field, usual)| {
-        let name = spoken(&field.name);
-        let said = field.parts.iter().filter(|_| field != usual);
-        let words = said.map(|value| value.words(&name, Nesting::Alone)).collect();
+    let fields = tree.parts.iter().zip(&default.parts).map(|(field, default)| {
+        let name = lowercase_words(&field.name);
+        let pieces = field.parts.iter().filter(|_| field != default);
+        let words = pieces.map(|value| value.words(&name, Nesting::Alone)).collect();
         (name, words)
     });
     fields.collect()
 }
 
-/// What `{:?}` writes: a name or a number, and what stands in brackets or after a colon behind it.
+/// Parsed `Debug` output: a name or a number, and the parts that follow it in brackets or after a colon.
 #[derive(PartialEq)]
-struct Shown {
+struct DebugTree {
     name: String,
     opened_by: Option<char>,
-    parts: Vec<Shown>,
+    parts: Vec<DebugTree>,
 }
 
-/// Where something is said.
+/// The position of a value in the surrounding text.
 #[derive(Clone, Copy, PartialEq)]
 enum Nesting {
-    /// By itself.
+    /// The value has no siblings.
     Alone,
-    /// Between other things: what has several parts needs brackets.
+    /// The value has siblings, so it needs brackets if it has several parts.
     Among,
 }
 
-impl Shown {
+impl DebugTree {
     fn of(value: &impl Debug) -> Self {
         let text = format!("{value:?}");
         let mut rest = text.as_str();
         let mut parts = Vec::new();
         while !rest.is_empty() {
-            parts.extend(Shown::list(&mut rest));
+            parts.extend(DebugTree::list(&mut rest));
         }
         match parts.len() {
             1 => parts.remove(0),
-            _ => Shown {
+            _ => DebugTree {
                 name: String::new(),
                 opened_by: Some('('),
                 parts,
@@ -70,47 +70,47 @@ impl Shown {
         }
     }
 
-    /// Reads up to the bracket that closes a list, or to the end.
-    fn list(rest: &mut &str) -> Vec<Shown> {
+    /// Parses up to the bracket that closes a list, or to the end of the text.
+    fn list(rest: &mut &str) -> Vec<DebugTree> {
         let mut parts = Vec::new();
         loop {
             *rest = rest.trim_start_matches([',', ' ']);
-            if let Some(behind) = rest.strip_prefix([')', ']', '}']) {
-                *rest = behind;
+            if let Some(remainder) = rest.strip_prefix([')', ']', '}']) {
+                *rest = remainder;
                 return parts;
             }
             if rest.is_empty() {
                 return parts;
             }
-            parts.push(Shown::next(rest));
+            parts.push(DebugTree::next(rest));
         }
     }
 
-    fn next(rest: &mut &str) -> Shown {
+    fn next(rest: &mut &str) -> DebugTree {
         let end = rest
             .find([',', ':', '(', ')', '[', ']', '{', '}'])
             .unwrap_or(rest.len());
-        let (name, behind) = rest.split_at(end);
-        let opened_by = behind.chars().next().filter(|letter| ":([{".contains(*letter));
-        *rest = &behind[opened_by.map_or(0, char::len_utf8)..];
-        let shown = Shown {
+        let (name, remainder) = rest.split_at(end);
+        let opened_by = remainder.chars().next().filter(|letter| ":([{".contains(*letter));
+        *rest = &remainder[opened_by.map_or(0, char::len_utf8)..];
+        let tree = DebugTree {
             name: name.trim().to_owned(),
             opened_by,
             parts: match opened_by {
-                Some(':') => vec![Shown::next(rest)],
-                Some(_) => Shown::list(rest),
+                Some(':') => vec![DebugTree::next(rest)],
+                Some(_) => DebugTree::list(rest),
                 None => Vec::new(),
             },
         };
         // A colon after a closing bracket follows a map key that has fields, such as `Key(0)`.
         let Some(value) = rest.strip_prefix(':') else {
-            return shown;
+            return tree;
         };
         *rest = value;
-        Shown {
-            name: shown.words("", Nesting::Among),
+        DebugTree {
+            name: tree.words("", Nesting::Among),
             opened_by: Some(':'),
-            parts: vec![Shown::next(rest)],
+            parts: vec![DebugTree::next(rest)],
         }
     }
 
@@ -118,7 +118,8 @@ impl Shown {
         !self.name.is_empty() && self.opened_by == Some('{')
     }
 
-    /// In words behind `before`, which is not said twice: many a field is called what its type is called.
+    /// Formats the value to follow the text `before`. A name that equals `before` is omitted, because many fields are
+    /// named after their type.
     fn words(&self, before: &str, place: Nesting) -> String {
         let mut name = self.name_in_words();
         if name == before && !self.parts.is_empty() {
@@ -135,8 +136,8 @@ impl Shown {
             (_, Nesting::Among, parts) if self.has_fields() => format!("({parts})"),
             (_, Nesting::Among, parts) => format!("[{parts}]"),
         };
-        let said = [name, parts].into_iter().filter(|said| !said.is_empty());
-        said.collect::<Vec<_>>().join(" ")
+        let pieces = [name, parts].into_iter().filter(|pieces| !pieces.is_empty());
+        pieces.collect::<Vec<_>>().join(" ")
     }
 
     fn name_in_words(&self) -> String {
@@ -147,20 +148,20 @@ impl Shown {
             "true" => "yes".to_owned(),
             "false" => "no".to_owned(),
             _ if self.has_fields() => String::new(),
-            key if is_key => format!("{}:", spoken(key)),
-            name => spoken(name),
+            key if is_key => format!("{}:", lowercase_words(key)),
+            name => lowercase_words(name),
         }
     }
 }
 
-/// `TakeOver` and `take_over` as one says them.
-fn spoken(name: &str) -> String {
-    let mut spoken = String::new();
+/// Converts `TakeOver` or `take_over` to `take over`.
+fn lowercase_words(name: &str) -> String {
+    let mut lowercase_words = String::new();
     for letter in name.chars() {
-        if letter.is_uppercase() && spoken.ends_with(char::is_lowercase) {
-            spoken.push(' ');
+        if letter.is_uppercase() && lowercase_words.ends_with(char::is_lowercase) {
+            lowercase_words.push(' ');
         }
-        spoken.extend(letter.to_lowercase());
+        lowercase_words.extend(letter.to_lowercase());
     }
-    spoken.replace('_', " ")
+    lowercase_words.replace('_', " ")
 }

@@ -1,19 +1,20 @@
-//! Nodes, clients and what is on its way between them, and one step of each. Worlds and runs share it.
+//! The state of the nodes, clients and messages, and the steps that change it. The model checker and the timed
+//! simulation both use it.
 
 use std::collections::BTreeMap;
 
-use super::{Config, Here, Party, Protocol, Request, Sent};
+use super::{Config, Context, Party, Protocol, Request, Sent};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::{Key, OpIndex};
 
-/// Everything there is at one moment.
+/// The global state at one moment.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct State<P: Protocol> {
-    /// The nodes; those that crashed are gone.
+    /// The nodes. A node that has crashed is `None`.
     pub nodes: Vec<Option<Replica<P::Node>>>,
     /// All configurations so far.
     pub configs: Vec<Config>,
-    /// What is on its way. Only worlds keep it here; runs have it in the order of time.
+    /// The messages in flight. Only worlds use this field; a timed simulation has its own queue.
     pub flight: Vec<Envelope<P::Message>>,
     /// The operations.
     pub ops: Vec<Progress<P::Client>>,
@@ -38,22 +39,22 @@ pub(super) struct Origin {
 /// A node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica<N> {
-    /// The newest configuration that it knows.
+    /// The epoch of the newest configuration that the node knows.
     pub epoch: u8,
-    /// What it keeps.
+    /// The protocol's state on this node.
     pub kept: N,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Envelope<M> {
-    /// Who sent it.
+    /// The sender.
     pub from: Party,
-    /// For whom.
+    /// The recipient.
     pub to: Party,
-    /// The newest configuration that its sender knew.
+    /// The epoch under which the message was sent.
     pub epoch: u8,
-    /// What it says.
+    /// The contents.
     pub message: M,
 }
 
@@ -68,31 +69,32 @@ impl<M> Envelope<M> {
     }
 }
 
-/// How far an operation is.
+/// The progress of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Progress<C> {
-    /// Not begun.
+    /// Not started yet.
     Waiting,
     /// In flight.
     Running {
-        /// Its client or coordinator.
+        /// The state of the client or coordinator.
         client: C,
-        /// The configuration that the client goes by.
+        /// The epoch of the configuration that the client uses.
         epoch: u8,
-        /// The operations that had been answered when it began, as bits.
+        /// A bit mask of the operations that had completed when this one started.
         after: u16,
     },
-    /// Answered.
+    /// Completed.
     Told {
-        /// With this.
+        /// The result that the client received.
         outcome: Outcome,
-        /// As above.
+        /// A bit mask of the operations that had completed when this one started.
         after: u16,
     },
 }
 
 impl<P: Protocol> State<P> {
-    /// So many nodes that hold nothing, the first of them members, and so many operations to come.
+    /// The initial state: `nodes` empty nodes, of which the first `members` form the configuration, and `ops`
+    /// operations that have not started.
     pub fn new(nodes: u8, members: u8, ops: usize) -> Self {
         let replica = || Replica {
             epoch: 0,
@@ -109,10 +111,10 @@ impl<P: Protocol> State<P> {
 
     /// The newest configuration.
     pub fn newest(&self) -> &Config {
-        self.configs.last().expect("there is always one")
+        self.configs.last().expect("the initial configuration always exists")
     }
 
-    /// The members of the newest configuration that live, and know that they are members.
+    /// The members of the newest configuration that are alive and know that they are members.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &Replica<P::Node>> {
         let members = self.newest().members.iter();
         members.filter_map(|member| {
@@ -122,35 +124,35 @@ impl<P: Protocol> State<P> {
         })
     }
 
-    /// A client that goes by a configuration, and is nearest to a node, begins its operation.
+    /// Starts an operation on its client, and returns the first messages.
     pub(super) fn begin(&mut self, protocol: &P, request: Request, origin: Origin) -> Vec<Sent<P::Message>> {
         let (me, epoch) = (Party::Client(request.op), origin.epoch);
-        let mut here = Here::new(me, &self.configs[usize::from(epoch)], epoch, origin.nearest);
-        here.key = origin.key;
+        let mut ctx = Context::new(me, &self.configs[usize::from(epoch)], epoch, origin.nearest);
+        ctx.key = origin.key;
         let client = match origin.previous.and_then(|op| self.sessions.remove(&op)) {
-            Some(session) => protocol.resume(session, request, &mut here),
-            None => protocol.begin(request, &mut here),
+            Some(session) => protocol.resume(session, request, &mut ctx),
+            None => protocol.begin(request, &mut ctx),
         };
-        let sent = here.into_sent();
-        let after = self.answered();
+        let sent = ctx.into_sent();
+        let after = self.completed();
         self.ops[usize::from(request.op.0)] = Progress::Running { client, epoch, after };
         sent
     }
 
-    /// A message arrives.
+    /// Delivers a message, and returns the messages that its recipient sends.
     pub(crate) fn receive(&mut self, protocol: &P, envelope: Envelope<P::Message>) -> Vec<Sent<P::Message>> {
         match envelope.to {
             Party::Node(node) => self.serve(protocol, node, envelope),
-            Party::Client(op) => self.hear(protocol, op, envelope),
+            Party::Client(op) => self.deliver_to_client(protocol, op, envelope),
         }
     }
 
-    /// The newest configuration reaches a node, if it lives.
+    /// Notifies a node of the newest configuration, unless it has crashed.
     pub(super) fn inform(&mut self, protocol: &P, node: u8) -> Vec<Sent<P::Message>> {
         let epoch = self.newest().epoch;
-        self.at(node, epoch, |kept, old, here| {
+        self.run_on_node(node, epoch, |kept, old, ctx| {
             if let Some(old) = old {
-                protocol.reconfigured(kept, old, here);
+                protocol.reconfigured(kept, old, ctx);
             }
         })
     }
@@ -159,20 +161,21 @@ impl<P: Protocol> State<P> {
         let Envelope {
             from, epoch, message, ..
         } = envelope;
-        self.at(node, epoch, |kept, old, here| {
+        self.run_on_node(node, epoch, |kept, old, ctx| {
             if let Some(old) = old {
-                protocol.reconfigured(kept, old, here);
+                protocol.reconfigured(kept, old, ctx);
             }
-            protocol.serve(kept, from, message, here);
+            protocol.serve(kept, from, message, ctx);
         })
     }
 
-    /// Does something at a node that lives, which hears of this configuration; tells which older one it knew.
-    fn at(
+    /// Runs a handler on a node, unless it has crashed. If `epoch` is newer than the node's configuration, the node
+    /// adopts it first, and the handler receives the previous configuration.
+    fn run_on_node(
         &mut self,
         node: u8,
         epoch: u8,
-        handler: impl FnOnce(&mut P::Node, Option<&Config>, &mut Here<'_, P::Message>),
+        handler: impl FnOnce(&mut P::Node, Option<&Config>, &mut Context<'_, P::Message>),
     ) -> Vec<Sent<P::Message>> {
         let Some(replica) = &mut self.nodes[usize::from(node)] else {
             return Vec::new();
@@ -180,21 +183,26 @@ impl<P: Protocol> State<P> {
         let old = (replica.epoch < epoch).then_some(&self.configs[usize::from(replica.epoch)]);
         replica.epoch = replica.epoch.max(epoch);
         let config = &self.configs[usize::from(replica.epoch)];
-        let mut here = Here::new(Party::Node(node), config, epoch, node);
-        handler(&mut replica.kept, old, &mut here);
-        here.into_sent()
+        let mut ctx = Context::new(Party::Node(node), config, epoch, node);
+        handler(&mut replica.kept, old, &mut ctx);
+        ctx.into_sent()
     }
 
-    fn hear(&mut self, protocol: &P, op: OpIndex, envelope: Envelope<P::Message>) -> Vec<Sent<P::Message>> {
+    fn deliver_to_client(
+        &mut self,
+        protocol: &P,
+        op: OpIndex,
+        envelope: Envelope<P::Message>,
+    ) -> Vec<Sent<P::Message>> {
         let progress = &mut self.ops[usize::from(op.0)];
         let Progress::Running { client, epoch, after } = progress else {
             return Vec::new();
         };
         let config = &self.configs[usize::from(*epoch)];
-        let mut here = Here::new(envelope.to, config, envelope.epoch, config.head());
-        let told = protocol.hear(client, envelope.from, envelope.message, &mut here);
-        let sent = here.into_sent();
-        if let Some(outcome) = told {
+        let mut ctx = Context::new(envelope.to, config, envelope.epoch, config.head());
+        let finished = protocol.hear(client, envelope.from, envelope.message, &mut ctx);
+        let sent = ctx.into_sent();
+        if let Some(outcome) = finished {
             if P::SESSIONS {
                 self.sessions.insert(op, client.clone());
             }
@@ -216,14 +224,18 @@ impl<P: Protocol> State<P> {
         self.nodes[usize::from(node)].as_ref().map(|replica| &replica.kept)
     }
 
-    /// The operations that are answered, as bits.
-    fn answered(&self) -> u16 {
-        let told = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
-        let ops = self.ops.iter().enumerate().filter(|(_, progress)| told(progress));
+    /// A bit mask of the operations that have completed.
+    fn completed(&self) -> u16 {
+        let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
+        let ops = self
+            .ops
+            .iter()
+            .enumerate()
+            .filter(|(_, progress)| is_complete(progress));
         ops.map(|(op, _)| 1 << op).sum()
     }
 
-    /// What the client of an operation was told.
+    /// The result of an operation, if it has completed.
     pub fn outcome(&self, op: OpIndex) -> Option<&Outcome> {
         match &self.ops[usize::from(op.0)] {
             Progress::Told { outcome, .. } => Some(outcome),

@@ -1,4 +1,6 @@
-//! Protocols of the workbench as subjects of claims.
+//! Connects workbench protocols to claims: the faults, the guarantee and the expected verdict of each check.
+//!
+//! Messages can be delayed or lost under every fault profile.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -7,40 +9,40 @@ use stateright::{Model, Path};
 use super::guarantee::Guarantee;
 use super::measure::sheet::{Sheet, sheet};
 use super::measure::zones::Zones;
-use super::world::{Action, Bench, Harm, Purge, Suspicion};
+use super::world::{Action, Bench, FaultProfile, Purge, Suspicion};
 use super::{Protocol, State};
 use crate::operations::script::Script;
-use crate::search::check::{Dice, Report, Search, explore};
-use crate::story::walk::{ReplayError, Scenario, Told, Walk};
+use crate::search::check::{Report, Rng, Search, explore};
+use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
 use crate::worlds::rows::{Fusion, Table};
 
-/// Messages are late or lost, which for a protocol with fixed members is all that a crash can do.
-pub(crate) const CALM: Harm = harm(0, 0, Suspicion::Right);
-/// Besides, one node crashes, and is removed for that.
-pub(crate) const FAILOVER: Harm = harm(1, 1, Suspicion::Right);
-/// Besides, two nodes crash and are removed.
-pub(crate) const TWO_FAILOVERS: Harm = harm(2, 2, Suspicion::Right);
-/// Besides, one node is removed that may be alive.
-pub(crate) const MISJUDGED: Harm = harm(0, 1, Suspicion::Wrong);
-/// Besides, two nodes are removed that may be alive.
-pub(crate) const MISJUDGED_BOTH: Harm = harm(0, 2, Suspicion::Wrong);
-/// Besides, two nodes are removed that may be alive, and one crashes.
-pub(crate) const MISJUDGED_TWICE: Harm = harm(1, 2, Suspicion::Wrong);
-/// Besides, the last node is new and joins.
-pub(crate) const JOINED: Harm = joined(CALM);
-/// Besides, one node crashes, perhaps the new one, and is removed for that.
-pub(crate) const JOINED_FAILOVER: Harm = joined(FAILOVER);
-/// The same with two.
-pub(crate) const JOINED_FAILOVERS: Harm = joined(TWO_FAILOVERS);
-/// Besides, two nodes are removed that may be alive.
-pub(crate) const JOINED_MISJUDGED_BOTH: Harm = joined(MISJUDGED_BOTH);
+/// Only delayed and lost messages. For a protocol with fixed membership, this also covers crashes.
+pub(crate) const NO_CRASHES: FaultProfile = faults(0, 0, Suspicion::Right);
+/// One node crashes and is then removed.
+pub(crate) const FAILOVER: FaultProfile = faults(1, 1, Suspicion::Right);
+/// Two nodes crash and are then removed.
+pub(crate) const TWO_FAILOVERS: FaultProfile = faults(2, 2, Suspicion::Right);
+/// One node is removed although it may be alive.
+pub(crate) const FALSE_SUSPICION: FaultProfile = faults(0, 1, Suspicion::Wrong);
+/// Two nodes are removed although they may be alive.
+pub(crate) const TWO_SUSPICIONS: FaultProfile = faults(0, 2, Suspicion::Wrong);
+/// Two nodes are removed although they may be alive, and one node crashes.
+pub(crate) const TWO_SUSPICIONS_AND_CRASH: FaultProfile = faults(1, 2, Suspicion::Wrong);
+/// The last node is not a member at first, and joins later.
+pub(crate) const JOINED: FaultProfile = joined(NO_CRASHES);
+/// A node joins, and one node, possibly the new one, crashes and is then removed.
+pub(crate) const JOINED_FAILOVER: FaultProfile = joined(FAILOVER);
+/// A node joins, and two nodes crash and are then removed.
+pub(crate) const JOINED_FAILOVERS: FaultProfile = joined(TWO_FAILOVERS);
+/// A node joins, and two nodes are removed although they may be alive.
+pub(crate) const JOINED_TWO_SUSPICIONS: FaultProfile = joined(TWO_SUSPICIONS);
 
-const fn joined(harm: Harm) -> Harm {
-    Harm { newcomers: 1, ..harm }
+const fn joined(harm: FaultProfile) -> FaultProfile {
+    FaultProfile { newcomers: 1, ..harm }
 }
 
-const fn harm(crashes: u8, removals: u8, suspicion: Suspicion) -> Harm {
-    Harm {
+const fn faults(crashes: u8, removals: u8, suspicion: Suspicion) -> FaultProfile {
+    FaultProfile {
         crashes,
         removals,
         suspicion,
@@ -48,47 +50,48 @@ const fn harm(crashes: u8, removals: u8, suspicion: Suspicion) -> Harm {
     }
 }
 
-/// What is checked of a protocol.
+/// A check of one guarantee of a protocol under some faults.
 #[derive(Clone, Copy)]
 pub struct Trial {
-    /// The protocol, sound or flawed.
+    /// The protocol, or one of its mutants.
     pub subject: &'static dyn Subject,
-    /// What goes wrong.
-    pub harm: Harm,
-    /// What is promised.
+    /// The faults that can occur.
+    pub harm: FaultProfile,
+    /// The guarantee to check.
     pub guarantee: Guarantee,
-    /// What comes out.
+    /// The expected verdict.
     pub verdict: Verdict,
-    /// How the world is kept small.
+    /// The reductions of the state space.
     pub reductions: Reductions,
 }
 
-/// A trial, what clients do in it, and on how many nodes.
+/// A trial with its script and its number of nodes.
 #[derive(Clone, Copy)]
 pub struct Case {
     /// The trial.
     pub trial: Trial,
-    /// What clients do.
+    /// The clients' operations.
     pub script: &'static str,
-    /// How many nodes there are.
+    /// The number of nodes.
     pub nodes: u8,
 }
 
-/// Which of the reductions of [`super::world`] that can be done without are in use.
+/// Whether a search uses the optional reductions of [`super::world`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reductions {
-    /// All.
+    /// Fusion and purging are both used.
     All,
-    /// None: hearing is a step of its own, and no message is thrown away. For comparison.
+    /// Receiving a response is a separate step, and messages without effect are kept. This is used to cross-check the
+    /// reductions.
     None,
 }
 
-/// What is claimed of a guarantee, and what is so in a state.
+/// Whether a guarantee holds. It is used both as a claim's expectation and as the result for a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The protocol keeps it.
+    /// The guarantee holds.
     Kept,
-    /// The protocol does not keep it; of a claim, that is known.
+    /// The guarantee is violated. In a claim, the violation is expected.
     Broken,
 }
 
@@ -101,17 +104,17 @@ impl Display for Verdict {
     }
 }
 
-/// Any protocol.
+/// A dyn-compatible interface to any [`Protocol`].
 pub trait Subject: Sync {
-    /// Searches a world of it.
+    /// Searches the world of a case.
     fn search(&self, case: &Case, search: Search) -> Report<Vec<Action>>;
-    /// Walks a way through that world again.
+    /// Replays a scenario in the world of a case.
     fn replay(&self, case: &Case, scenario: &Scenario<Action>) -> Result<Walk<Verdict>, ReplayError>;
-    /// Serves that world to a browser.
+    /// Serves the world of a case to a browser, for interactive exploration.
     fn serve(&self, case: &Case, address: &str);
-    /// What it costs, in these zones.
+    /// Measures the protocol's costs in these zones.
     fn sheet(&self, zones: &Zones) -> Sheet;
-    /// States of that world that random walks reach, as they are shown.
+    /// Samples states of the world of a case by random walks, and formats them as tables.
     fn tables(&self, case: &Case) -> Vec<Table>;
 }
 
@@ -135,11 +138,11 @@ impl<P: Protocol> Subject for P {
 
     fn tables(&self, case: &Case) -> Vec<Table> {
         const STATES: usize = 200;
-        let (world, mut dice) = (bench(self, case), Dice(7));
+        let (world, mut rng) = (bench(self, case), Rng(7));
         let mut states = world.init_states();
         while states.len() < STATES {
             let next = world.next_states(&states[states.len() - 1]);
-            let chosen = dice.below(next.len() as u64) as usize;
+            let chosen = rng.below(next.len() as u64) as usize;
             states.extend(next.into_iter().nth(chosen).or_else(|| world.init_states().pop()));
         }
         states.iter().map(State::table).collect()
@@ -154,7 +157,7 @@ fn bench<P: Protocol>(protocol: &P, case: &Case) -> Bench<P> {
     };
     Bench {
         protocol: protocol.clone(),
-        script: Script::parse(case.script).expect("scripts of claims are well formed"),
+        script: Script::parse(case.script).expect("a claim's script is valid"),
         nodes: case.nodes,
         harm: trial.harm,
         guarantee: trial.guarantee,
@@ -163,7 +166,8 @@ fn bench<P: Protocol>(protocol: &P, case: &Case) -> Bench<P> {
     }
 }
 
-/// The way to the first state that does not keep the guarantee; a search may report one that goes on behind it.
+/// The actions up to the first state that violates the guarantee. A search may report a path that continues beyond that
+/// state.
 fn up_to_failure<P: Protocol>(world: &Bench<P>, path: Path<State<P>, Action>) -> Vec<Action> {
     let steps = path.into_vec().into_iter();
     let steps = steps.take_while(|(state, _)| world.verdict(state) == Verdict::Kept);
@@ -171,24 +175,24 @@ fn up_to_failure<P: Protocol>(world: &Bench<P>, path: Path<State<P>, Action>) ->
 }
 
 impl Case {
-    /// Searches it.
+    /// Searches the case's world.
     pub fn search(&self, search: Search) -> Report<Vec<Action>> {
         self.trial.subject.search(self, search)
     }
 
-    /// Walks a way that a search found.
+    /// Replays a scenario that a search found.
     pub(crate) fn replay(&self, scenario: &Scenario<Action>) -> Result<Walk<Verdict>, ReplayError> {
         self.trial.subject.replay(self, scenario)
     }
 
-    /// Serves it to a browser.
+    /// Serves the case's world to a browser.
     pub(crate) fn serve(&self, address: &str) {
         self.trial.subject.serve(self, address);
     }
 }
 
-impl Harm {
-    /// In words.
+impl FaultProfile {
+    /// A description of the faults, for the title of a size.
     pub fn about(self) -> &'static str {
         if self.newcomers > 0 {
             return match (self.removals, self.suspicion) {

@@ -1,10 +1,14 @@
-//! A protocol of the workbench as a world for the model checker.
+//! A workbench protocol as a world for the model checker.
 //!
-//! The reductions are those of [`crate::worlds::rows`]. *Fusion*: a client hears an answer in the step that sends it, or never;
-//! hearing touches the client alone, and its rounds do not care about order. *Late starts*: an operation begins with its
-//! first message handled. *Purge*: a message that changes nothing where it arrives, and whose answers nobody awaits, is
-//! thrown away, by the law of [`Protocol`]. A message that is never handled is a message lost. `tests/model/crosscheck.rs`
-//! compares with worlds that use neither fusion nor purge.
+//! A lost message is modelled as one that is never delivered. The reductions are those of [`crate::worlds::rows`]:
+//!
+//! - *Fusion*: a client receives a response in the step that sends it, or never. This is sound because receiving
+//!   changes only the client, and the order of the responses in a round does not matter.
+//! - *Late starts*: an operation starts in the step that handles its first message.
+//! - *Purge*: a message is discarded if it changes neither its recipient nor, through the responses, any client.
+//!   [`Protocol`] requires that such a message has no effect later either.
+//!
+//! `tests/model/crosscheck.rs` compares the results with those of worlds that use neither fusion nor purging.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Path, Property};
@@ -17,110 +21,117 @@ use crate::operations::value::OpIndex;
 use crate::story::svg::picture;
 use crate::worlds::rows::Fusion;
 
-/// A protocol with clients, faults and what is to be true.
+/// A protocol with its clients, its faults and the guarantee to check.
 #[derive(Clone, Debug)]
 pub struct Bench<P> {
     /// The protocol.
     pub protocol: P,
-    /// What clients do.
+    /// The clients' operations.
     pub script: Script,
-    /// How many nodes there are, those that join later among them.
+    /// The number of nodes, including those that join later.
     pub nodes: u8,
-    /// What goes wrong.
-    pub harm: Harm,
-    /// What is promised.
+    /// The faults that can occur.
+    pub harm: FaultProfile,
+    /// The guarantee to check.
     pub guarantee: Guarantee,
-    /// Is hearing an answer a step of its own?
+    /// Whether a client receives a response in the step that sends it.
     pub fusion: Fusion,
-    /// What becomes of messages that do not matter any more.
+    /// Whether messages without effect are discarded.
     pub purge: Purge,
 }
 
-/// What goes wrong, besides messages that are late or lost.
+/// The faults and membership changes that can occur, in addition to delayed and lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Harm {
-    /// So many nodes crash and do not come back.
+pub struct FaultProfile {
+    /// The maximum number of nodes that crash. They never restart.
     pub crashes: u8,
-    /// So many times the configuration service removes a node; or somebody suspects one, where shards decide.
+    /// The maximum number of nodes that the configuration service removes, or that are suspected if shards manage the
+    /// membership.
     pub removals: u8,
-    /// Whom it removes.
+    /// Which nodes can be removed.
     pub suspicion: Suspicion,
-    /// So many of the nodes are not members at first. The service adds them at any moment, or never.
+    /// The number of nodes that are not members at first. The service adds them at any moment, or never.
     pub newcomers: u8,
 }
 
-/// Whom the configuration service suspects.
+#[doc(hidden)]
+pub use self::FaultProfile as Harm;
+
+/// The nodes that the configuration service can suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
-    /// Nodes that crashed: its detector of failures never errs.
+    /// Only crashed nodes: the failure detector is accurate.
     Right,
-    /// Any node, for a slow one looks like a dead one.
+    /// Any node, because a slow node is indistinguishable from a crashed one.
     Wrong,
 }
 
-/// What becomes of messages that do not matter any more?
+/// Whether messages that can have no effect are discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purge {
-    /// They are thrown away.
+    /// They are discarded.
     Purged,
-    /// They stay until they are handled.
+    /// They stay in flight until they are delivered.
     Kept,
 }
 
-/// Does a client hear what the step sends it?
+/// Whether clients receive the responses that a step sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hearing {
-    /// Yes.
+pub enum Delivery {
+    /// The responses are received.
     Heard,
-    /// No, and it never will.
+    /// The responses are lost.
     Lost,
 }
 
-/// What happens next.
+#[doc(hidden)]
+pub use self::Delivery as Hearing;
+
+/// A step of the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// An operation begins, and one of its first messages is handled.
-    Begin(Start, Hearing),
-    /// A message on its way, by its place there, is handled.
-    Deliver(usize, Hearing),
-    /// A node crashes for good.
+    /// An operation starts, and one of its first messages is handled.
+    Begin(Start, Delivery),
+    /// The message with this index in [`State::flight`] is handled.
+    Deliver(usize, Delivery),
+    /// A node crashes permanently.
     Crash(u8),
     /// The configuration service removes a node.
     Remove(u8),
-    /// A member hears of the newest configuration.
+    /// A member learns of the newest configuration.
     Inform(u8),
     /// The configuration service adds a node.
     Add(u8),
 }
 
-/// How an operation begins.
+/// The choices with which an operation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// Which.
+    /// The operation.
     pub op: OpIndex,
-    /// The configuration that its client goes by.
+    /// The epoch of the configuration that the client uses.
     pub epoch: u8,
-    /// The node that is nearest to it.
+    /// The node that is nearest to the client.
     pub nearest: u8,
-    /// Which of its first messages is handled.
+    /// The index of the message that is handled in this step, among the operation's first messages.
     pub first: usize,
 }
 
 impl Action {
-    /// Is it that a client does not hear the answer?
+    /// Whether the step's responses to clients are lost.
     pub fn loses_answer(self) -> bool {
         matches!(
             self,
-            Action::Begin(_, Hearing::Lost) | Action::Deliver(_, Hearing::Lost)
+            Action::Begin(_, Delivery::Lost) | Action::Deliver(_, Delivery::Lost)
         )
     }
 }
 
-const HEARINGS: [Hearing; 2] = [Hearing::Heard, Hearing::Lost];
+const DELIVERIES: [Delivery; 2] = [Delivery::Heard, Delivery::Lost];
 
 impl<P: Protocol> Bench<P> {
-    fn beginnings(&self, state: &State<P>, actions: &mut Vec<Action>) {
-        let ops = (0..self.script.deeds.len()).filter(|op| self.may_begin(state, *op));
+    fn add_starts(&self, state: &State<P>, actions: &mut Vec<Action>) {
+        let ops = (0..self.script.deeds.len()).filter(|op| self.may_start(state, *op));
         for op in ops.map(|op| OpIndex(op as u8)) {
             for (config, nearest) in state
                 .configs
@@ -135,50 +146,50 @@ impl<P: Protocol> Bench<P> {
                     first,
                 };
                 let starts = (0..self.start(&mut state.clone(), start(0)).len()).map(start);
-                actions.extend(starts.flat_map(|start| HEARINGS.map(|hearing| Action::Begin(start, hearing))));
+                actions.extend(starts.flat_map(|start| DELIVERIES.map(|delivery| Action::Begin(start, delivery))));
             }
         }
     }
 
-    /// Those of one client follow each other.
-    fn may_begin(&self, state: &State<P>, op: usize) -> bool {
+    /// Whether an operation can start. Each client runs its operations sequentially.
+    fn may_start(&self, state: &State<P>, op: usize) -> bool {
         let client = self.script.deeds[op].client;
         let earlier = self.script.deeds[..op].iter().zip(&state.ops);
         let mut own = earlier.filter(|(deed, _)| deed.client == client);
         state.ops[op] == Progress::Waiting && own.all(|(_, progress)| matches!(progress, Progress::Told { .. }))
     }
 
-    fn deliveries(&self, state: &State<P>, actions: &mut Vec<Action>) {
+    fn add_deliveries(&self, state: &State<P>, actions: &mut Vec<Action>) {
         for (place, envelope) in state.flight.iter().enumerate() {
             let before = place.checked_sub(1).map(|before| &state.flight[before]);
             if !before.is_some_and(|before| before == envelope || must_wait::<P>(before, envelope)) {
-                actions.extend(HEARINGS.map(|hearing| Action::Deliver(place, hearing)));
+                actions.extend(DELIVERIES.map(|delivery| Action::Deliver(place, delivery)));
             }
         }
     }
 
-    fn harms(&self, state: &State<P>, actions: &mut Vec<Action>) {
-        let lives = |node: &u8| state.nodes[usize::from(*node)].is_some();
-        let living = (0..self.nodes).filter(lives).count();
+    fn add_faults(&self, state: &State<P>, actions: &mut Vec<Action>) {
+        let is_alive = |node: &u8| state.nodes[usize::from(*node)].is_some();
+        let living = (0..self.nodes).filter(is_alive).count();
         if self.nodes - (living as u8) < self.harm.crashes && living > 1 {
-            actions.extend((0..self.nodes).filter(lives).map(Action::Crash));
+            actions.extend((0..self.nodes).filter(is_alive).map(Action::Crash));
         }
         let newest = state.newest();
         let was_member = |node: &u8| state.configs.iter().any(|config| config.members.contains(node));
         let (members, newcomers): (Vec<u8>, Vec<u8>) = (0..self.nodes).partition(was_member);
         let removed = members.len() - newest.members.len();
         if removed < usize::from(self.harm.removals) && newest.members.len() > 1 {
-            let suspected = |node: &u8| self.harm.suspicion == Suspicion::Wrong || !lives(node);
+            let suspected = |node: &u8| self.harm.suspicion == Suspicion::Wrong || !is_alive(node);
             let members = newest.members.iter().copied();
             actions.extend(members.filter(suspected).map(Action::Remove));
         }
-        actions.extend(newcomers.into_iter().find(lives).map(Action::Add));
-        let ignorant = |node: &u8| {
+        actions.extend(newcomers.into_iter().find(is_alive).map(Action::Add));
+        let is_outdated = |node: &u8| {
             let replica = state.nodes[usize::from(*node)].as_ref();
             let concerned = P::MEMBERSHIP == Membership::Shards || newest.members.contains(node);
             concerned && replica.is_some_and(|replica| replica.epoch < newest.epoch)
         };
-        actions.extend((0..self.nodes).filter(ignorant).map(Action::Inform));
+        actions.extend((0..self.nodes).filter(is_outdated).map(Action::Inform));
     }
 
     pub(super) fn request(&self, op: OpIndex) -> Request {
@@ -186,19 +197,19 @@ impl<P: Protocol> Bench<P> {
         Request { op, kind }
     }
 
-    /// Does it; tells how many answers were sent to clients.
+    /// Applies an action. Returns the number of responses that were fused into the step.
     pub(super) fn apply(&self, state: &mut State<P>, action: Action) -> usize {
         match action {
-            Action::Begin(start, hearing) => {
+            Action::Begin(start, delivery) => {
                 let me = Party::Client(start.op);
                 let mut sent = self.start(state, start);
                 let first = sent.remove(start.first);
-                self.post(state, me, sent, Hearing::Heard);
-                self.handle(state, Envelope::of(me, first), hearing)
+                self.post(state, me, sent, Delivery::Heard);
+                self.handle(state, Envelope::of(me, first), delivery)
             }
-            Action::Deliver(place, hearing) => {
+            Action::Deliver(place, delivery) => {
                 let envelope = state.flight.remove(place);
-                self.handle(state, envelope, hearing)
+                self.handle(state, envelope, delivery)
             }
             Action::Crash(node) => {
                 state.nodes[usize::from(node)] = None;
@@ -214,7 +225,7 @@ impl<P: Protocol> Bench<P> {
             }
             Action::Inform(node) => {
                 let sent = state.inform(&self.protocol, node);
-                self.post(state, Party::Node(node), sent, Hearing::Heard)
+                self.post(state, Party::Node(node), sent, Delivery::Heard)
             }
         }
     }
@@ -235,33 +246,33 @@ impl<P: Protocol> Bench<P> {
         matches!(&self.script.deeds[usize::from(op.0)..], [this, next, ..] if this.client == next.client)
     }
 
-    fn handle(&self, state: &mut State<P>, envelope: Envelope<P::Message>, hearing: Hearing) -> usize {
+    fn handle(&self, state: &mut State<P>, envelope: Envelope<P::Message>, delivery: Delivery) -> usize {
         let to = envelope.to;
         let sent = state.receive(&self.protocol, envelope);
-        self.post(state, to, sent, hearing)
+        self.post(state, to, sent, delivery)
     }
 
-    /// Sends messages; tells how many of them are answers to clients.
-    fn post(&self, state: &mut State<P>, from: Party, sent: Vec<Sent<P::Message>>, hearing: Hearing) -> usize {
-        let mut answers = 0;
+    /// Sends messages. Returns the number of responses to clients that were fused into the step.
+    fn post(&self, state: &mut State<P>, from: Party, sent: Vec<Sent<P::Message>>, delivery: Delivery) -> usize {
+        let mut responses = 0;
         for sent in sent {
             let fused = self.fusion == Fusion::Fused && matches!(sent.to, Party::Client(_));
             let envelope = Envelope::of(from, sent);
-            answers += usize::from(fused);
-            match (fused, hearing) {
-                (true, Hearing::Heard) => {
+            responses += usize::from(fused);
+            match (fused, delivery) {
+                (true, Delivery::Heard) => {
                     let client = envelope.to;
                     let more = state.receive(&self.protocol, envelope);
-                    self.post(state, client, more, Hearing::Heard);
+                    self.post(state, client, more, Delivery::Heard);
                 }
-                (true, Hearing::Lost) => {}
+                (true, Delivery::Lost) => {}
                 (false, _) => state.flight.push(envelope),
             }
         }
-        answers
+        responses
     }
 
-    fn tidy(&self, state: &mut State<P>) {
+    fn normalise(&self, state: &mut State<P>) {
         match P::LINKS {
             Links::Unordered => state.flight.sort(),
             Links::Ordered => state.flight.sort_by_key(|envelope| (envelope.from, envelope.to)),
@@ -269,7 +280,7 @@ impl<P: Protocol> Bench<P> {
         let mut kept: Vec<Envelope<P::Message>> = Vec::new();
         for envelope in std::mem::take(&mut state.flight) {
             let waits = kept.last().is_some_and(|before| must_wait::<P>(before, &envelope));
-            if !self.is_over(state, &envelope, waits) {
+            if !self.is_obsolete(state, &envelope, waits) {
                 kept.push(envelope);
             }
         }
@@ -277,13 +288,13 @@ impl<P: Protocol> Bench<P> {
         state.sessions.retain(|op, _| self.is_continued(*op));
     }
 
-    /// Will a message never matter any more?
-    fn is_over(&self, state: &State<P>, envelope: &Envelope<P::Message>, waits: bool) -> bool {
-        let gone = match envelope.to {
+    /// Whether a message can never have an effect.
+    fn is_obsolete(&self, state: &State<P>, envelope: &Envelope<P::Message>, waits: bool) -> bool {
+        let is_unreachable = match envelope.to {
             Party::Node(node) => state.nodes[usize::from(node)].is_none(),
             Party::Client(op) => state.outcome(op).is_some(),
         };
-        gone || (self.purge == Purge::Purged && !waits && self.changes_nothing(state, envelope))
+        is_unreachable || (self.purge == Purge::Purged && !waits && self.changes_nothing(state, envelope))
     }
 
     fn changes_nothing(&self, state: &State<P>, envelope: &Envelope<P::Message>) -> bool {
@@ -294,14 +305,14 @@ impl<P: Protocol> Bench<P> {
         let sent = later.receive(&self.protocol, envelope.clone());
         later == before
             && sent.into_iter().all(|sent| {
-                let answer = Envelope::of(to, sent);
-                let unheard = matches!(answer.to, Party::Client(_));
-                unheard && later.receive(&self.protocol, answer).is_empty() && later == before
+                let response = Envelope::of(to, sent);
+                let is_for_client = matches!(response.to, Party::Client(_));
+                is_for_client && later.receive(&self.protocol, response).is_empty() && later == before
             })
     }
 }
 
-/// Must a message wait for the one before it?
+/// Whether a message must wait for the preceding one, because both are on the same ordered link.
 fn must_wait<P: Protocol>(before: &Envelope<P::Message>, envelope: &Envelope<P::Message>) -> bool {
     P::LINKS == Links::Ordered && (before.from, before.to) == (envelope.from, envelope.to)
 }
@@ -316,19 +327,19 @@ impl<P: Protocol> Model for Bench<P> {
     }
 
     fn actions(&self, state: &State<P>, actions: &mut Vec<Action>) {
-        self.beginnings(state, actions);
-        self.deliveries(state, actions);
-        self.harms(state, actions);
+        self.add_starts(state, actions);
+        self.add_deliveries(state, actions);
+        self.add_faults(state, actions);
         actions.retain(|action| self.protocol.allows(state, *action));
     }
 
     fn next_state(&self, last: &State<P>, action: Action) -> Option<State<P>> {
         let mut next = last.clone();
-        let answers = self.apply(&mut next, action);
-        if action.loses_answer() && answers == 0 {
+        let responses = self.apply(&mut next, action);
+        if action.loses_answer() && responses == 0 {
             return None;
         }
-        self.tidy(&mut next);
+        self.normalise(&mut next);
         Some(next)
     }
 
@@ -346,8 +357,8 @@ impl<P: Protocol> Model for Bench<P> {
                 bench.guarantee.holds(&bench.protocol, &bench.script, state)
             }),
             Property::sometimes("every request has a response", |_, state: &State<P>| {
-                let told = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
-                state.ops.iter().all(told)
+                let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
+                state.ops.iter().all(is_complete)
             }),
         ]
     }

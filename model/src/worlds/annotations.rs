@@ -1,8 +1,8 @@
 //! Requests for one annotation, concurrent with changes of its version's lock.
 //!
-//! Both rows are atomic registers, which claims C5 and V1 justify, and each step accesses one of them. Any step can be delayed
-//! indefinitely, which covers a write that takes effect after its request has failed. Every coordinator's clock is ahead by the
-//! maximum skew, and shows the retention periods as expired.
+//! Both rows are atomic registers, which claims C5 and V1 justify, and each step accesses one of them. Any step can be
+//! delayed indefinitely, which covers a write that takes effect after its request has failed. Every coordinator's clock
+//! is ahead by the maximum skew, and shows the retention periods as expired.
 //!
 //! `|` separates clients, and `;` the requests of one client. A script that starts with `A:` starts with an annotation.
 //!
@@ -21,7 +21,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock};
 use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode, Retention};
 
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 const NOW_MS: u64 = 10;
@@ -37,7 +37,7 @@ const INITIAL_TEXT: Text = usize::MAX;
 pub struct AnnotationWorld {
     requests: Vec<Request>,
     initial: Option<Text>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,13 +100,13 @@ impl State {
             // Guards depend only on the operation ID.
             content: Content::Value(Row::Gate(Gate::Open)),
         });
-        let (guard, content) = (guard::<Less>(found), Content::Tombstone);
+        let (guard, content) = (guard::<MutantRules>(found), Content::Tombstone);
         Swap { guard, content }.decide(held.as_ref()) != Decision::Refuse
     }
 }
 
 impl AnnotationWorld {
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let initial = script.starts_with("A:").then_some(INITIAL_TEXT);
         let retain = |mode| {
             let until_ms = RETAINED_UNTIL_MS;
@@ -135,7 +135,7 @@ impl AnnotationWorld {
         AnnotationWorld {
             requests,
             initial,
-            lacks,
+            missing_guard,
         }
     }
 
@@ -158,12 +158,16 @@ impl AnnotationWorld {
                 None => Phase::Returned(Response::Done),
             },
             (Phase::Read(seen), _) => match state.annotation {
-                Some((op, _)) if seen.needs_seal::<Less>(op) => Phase::Seal(seen, op),
+                Some((op, _)) if seen.needs_seal::<MutantRules>(op) => Phase::Seal(seen, op),
                 found => Phase::Returned(Response::Found(found.map(|(_, text)| text))),
             },
             (Phase::Check(seen, op), Kind::Write(_, bypass)) => {
-                let checked = if rereads_lock::<Less>() { state.version } else { seen };
-                match checked.check_loss::<Less>(op, NOW_MS + SKEW_MS, SKEW_MS, bypass) {
+                let checked = if rereads_lock::<MutantRules>() {
+                    state.version
+                } else {
+                    seen
+                };
+                match checked.check_loss::<MutantRules>(op, NOW_MS + SKEW_MS, SKEW_MS, bypass) {
                     Verdict::Allow => Phase::Swap(seen, Some(op)),
                     Verdict::Seal => Phase::Seal(checked, op),
                     Verdict::Deny => Phase::Returned(Response::Denied),
@@ -184,7 +188,8 @@ impl AnnotationWorld {
         })
     }
 
-    /// Whether the requests that are not in `done` have a sequential order that explains their responses and the final text.
+    /// Whether the requests that are not in `done` have a sequential order that explains their responses and the final
+    /// text.
     fn has_order(&self, state: &State, done: u8, lock: Lock, text: Option<Text>) -> bool {
         if done.count_ones() as usize == self.requests.len() {
             return text == state.annotation.map(|(_, text)| text);
@@ -231,7 +236,7 @@ impl Model for AnnotationWorld {
     }
 
     fn next_state(&self, last: &State, at: usize) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         if last.phases[at] == Phase::Start {
             let returned = (0..self.requests.len()).filter(|other| last.response(*other).is_some());

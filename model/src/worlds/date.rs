@@ -1,14 +1,15 @@
 //! One node's [`Calendar`] while clocks are set years ahead, set back and corrected.
 //!
-//! The true time does not advance, so every date other than [`TODAY_US`] is wrong, and the grace period of a single node never
-//! ends. At most a minority of the clocks is wrong at once. A clock that was corrected still counts as wrong until the node has
-//! queried it again, unless the node's own clock has changed since. A single node has recorded the right date once.
+//! The true time does not advance, so every date other than [`TODAY_US`] is wrong, and the grace period of a single
+//! node never ends. At most a minority of the clocks is wrong at once. A clock that was corrected still counts as wrong
+//! until the node has queried it again, unless the node's own clock has changed since. A single node has recorded the
+//! right date once.
 
 use stateright::{Model, Path, Property};
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, deadline_extension_us};
 use trellis_spec::flaw::Flaw;
 
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 const SKEW_US: u64 = 10_000_000;
@@ -19,7 +20,7 @@ const TODAY_US: u64 = 50 * YEAR_US;
 #[derive(Clone, Debug)]
 pub struct DateWorld {
     nodes: usize,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 /// The setting of a clock.
@@ -71,9 +72,9 @@ impl Clock {
 
 impl DateWorld {
     /// A cluster with one node for each letter.
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let nodes = script.len();
-        DateWorld { nodes, lacks }
+        DateWorld { nodes, missing_guard }
     }
 
     fn start(&self, record: Option<Record>, now: Now) -> Calendar<usize> {
@@ -83,8 +84,8 @@ impl DateWorld {
     }
 
     fn dates(&self, state: &State) -> Dates {
-        self.lacks.map_or_else(sound, without).take_effect();
-        state.calendar.clone().dates::<Less>(state.clocks[0].now())
+        self.missing_guard.map_or_else(sound, without).take_effect();
+        state.calendar.clone().dates::<MutantRules>(state.clocks[0].now())
     }
 }
 
@@ -111,18 +112,18 @@ impl Model for DateWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let (mut next, now) = (last.clone(), last.clocks[0].now());
         match action {
             Action::Set(node, clock) => next.clocks[node] = clock,
             Action::Reply(peer) => {
                 let (wall_us, sent_us) = (last.clocks[peer].now().wall_us, 0);
                 let reading = Some(Reading { wall_us, sent_us });
-                next.calendar.on_reading::<Less>(peer, reading, now);
+                next.calendar.on_reading::<MutantRules>(peer, reading, now);
                 next.was_wrong[peer] = last.clocks[peer] != Clock::Right;
             }
             Action::Timeout(peer) => {
-                next.calendar.on_reading::<Less>(peer, None, now);
+                next.calendar.on_reading::<MutantRules>(peer, None, now);
                 next.was_wrong[peer] = false;
             }
             Action::Restart => next.calendar = self.start(last.calendar.record(), now),
@@ -131,7 +132,7 @@ impl Model for DateWorld {
         if action == Action::Restart || next.clocks[0] != last.clocks[0] {
             next.was_wrong.fill(false);
         }
-        next.calendar.dates::<Less>(next.clocks[0].now());
+        next.calendar.dates::<MutantRules>(next.clocks[0].now());
         let is_wrong = |node: &usize| next.clocks[*node] != Clock::Right || next.was_wrong[*node];
         let is_tolerated = self.nodes == 1 || 2 * (0..self.nodes).filter(is_wrong).count() < self.nodes;
         (is_tolerated && next != *last).then_some(next)
@@ -152,7 +153,7 @@ impl Model for DateWorld {
             }),
             Property::always("every stamp can be overwritten", |world: &DateWorld, state: &State| {
                 let row_us = world.dates(state).stamp_us;
-                TODAY_US + deadline_extension_us::<Less>(TODAY_US, row_us) >= row_us
+                TODAY_US + deadline_extension_us::<MutantRules>(TODAY_US, row_us) >= row_us
             }),
             Property::always("right clocks end every pause", |world: &DateWorld, state: &State| {
                 let corrections = (0..world.nodes).map(|node| Action::Set(node, Clock::Right));
@@ -161,7 +162,7 @@ impl Model for DateWorld {
                 world.dates(&healing.fold(state.clone(), step)) == Dates::exact(TODAY_US)
             }),
             Property::sometimes(
-                "writes continue beside a wrong clock",
+                "writes continue despite a wrong clock",
                 |world: &DateWorld, state: &State| {
                     state.clocks.contains(&Clock::Ahead) && world.dates(state).trust.allows_writes()
                 },

@@ -3,7 +3,7 @@
 //! The script names the row. Each world runs the events that change the row, in any order, and loses it at any moment.
 
 use stateright::{Model, Path, Property};
-use trellis_spec::block::{Dropped, Held, Proposed, drop_reference, dropped_for, removable};
+use trellis_spec::block::{DropOutcome, InquirySubject, ReferenceState, drop_reference, dropped_for, removable};
 use trellis_spec::derived::{self, Requester};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::corrupt::raised_ceiling;
@@ -13,11 +13,12 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Version;
 use trellis_spec::version::lock::Lock;
 
-use super::rules::{Less, sound, without};
-use crate::operations::value::{Body, Cargo, OpIndex};
+use super::rules::{MutantRules, sound, without};
+use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::search::check::{Report, Search, explore};
 
-/// The successive states of the bucket: whether it is being deleted, the gate of its settings, and the gate that is written.
+/// The successive states of the bucket: whether it is being deleted, the gate of its settings, and the gate that is
+/// written.
 const BUCKET: [(bool, Gate, Gate); 4] = [
     (false, Gate::Open, Gate::Open),
     (false, Gate::Enabled, Gate::Enabled),
@@ -31,7 +32,7 @@ const SKEW_US: u64 = 3;
 #[derive(Clone, Debug)]
 pub struct DerivedRowWorld {
     initial: Replica,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 /// The row and its surroundings. States of the bucket are indices into [`BUCKET`].
@@ -152,8 +153,8 @@ impl Replica {
                     true => BucketState::Deleting { by, since_ms: 0 },
                     false => BucketState::Active,
                 };
-                let from_bucket = gate_row(read?, derived::gate::<Less>(&state, open));
-                let restored = derived::newest::<_, Less>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));
+                let from_bucket = gate_row(read?, derived::gate::<MutantRules>(&state, open));
+                let restored = derived::newest::<_, MutantRules>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));
                 (own..BUCKET.len()).any(|state| restored == gate_row(state, BUCKET[state].2))
             }
             Replica::Bound {
@@ -165,8 +166,8 @@ impl Replica {
                 let promised = Stamp::ZERO;
                 let ceiling = raised_ceiling(Stamp::ZERO, &Cell { promised, accepted }, 0).unwrap_or_default();
                 let restored = match is_ceiling {
-                    true => derived::ceiling::<Less>(clock, SKEW_US),
-                    false => derived::watermark::<Less>(clock, ceiling),
+                    true => derived::ceiling::<MutantRules>(clock, SKEW_US),
+                    false => derived::watermark::<MutantRules>(clock, ceiling),
                 };
                 restored.time >= newest
             }
@@ -175,11 +176,11 @@ impl Replica {
                 is_locked,
                 is_copy_locked,
             } => {
-                let mut copy = Version::legacy(Cargo::Object(OpIndex(0), Body::Here));
+                let mut copy = Version::legacy(RowValue::Object(OpIndex(0), Body::Here));
                 copy.lock.legal_hold = is_copy_locked;
-                let is_deleted = match derived::version::<_, Less>(copy.id, copy, is_locked == is_copy_locked) {
+                let is_deleted = match derived::version::<_, MutantRules>(copy.id, copy, is_locked == is_copy_locked) {
                     Some(restored) => restored.lock == Lock::default(),
-                    None => derived::may_discard::<Less>(Requester::Client, true),
+                    None => derived::may_discard::<MutantRules>(Requester::Client, true),
                 };
                 !(is_locked && is_deleted)
             }
@@ -189,21 +190,21 @@ impl Replica {
 
 /// Whether the block of a live version is deleted after its reference was replaced, and every other version has died.
 fn is_collected(is_shared: bool) -> bool {
-    let dead = Proposed {
+    let dead = InquirySubject {
         owner: Address::bucket(BucketId::default()),
         version: VersionId([2; 16]),
         until: NOW_US,
     };
-    let is_kept = |reference: &BlockReference| dropped_for(reference, &dead, false, NOW_US) == Dropped::Kept;
-    let restored = derived::reference::<Less>(BlockName([0; 32]), VersionId([1; 16])).filter(is_kept);
+    let is_kept = |reference: &BlockReference| dropped_for(reference, &dead, false, NOW_US) == DropOutcome::Kept;
+    let restored = derived::reference::<MutantRules>(BlockName([0; 32]), VersionId([1; 16])).filter(is_kept);
     match is_shared.then(|| drop_reference(restored.is_some(), NOW_US)) {
-        Some(Dropped::Replaced(mark)) => removable(Held::Marked(mark), NOW_US, 0),
-        Some(Dropped::Gone | Dropped::Kept) | None => false,
+        Some(DropOutcome::Replaced(mark)) => removable(ReferenceState::Marked(mark), NOW_US, 0),
+        Some(DropOutcome::Gone | DropOutcome::Kept) | None => false,
     }
 }
 
 impl DerivedRowWorld {
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let initial = match script {
             "gate" => Replica::Gate {
                 bucket: 0,
@@ -223,7 +224,7 @@ impl DerivedRowWorld {
             },
             _ => unreachable!("unknown row {script:?}"),
         };
-        DerivedRowWorld { initial, lacks }
+        DerivedRowWorld { initial, missing_guard }
     }
 }
 
@@ -247,7 +248,7 @@ impl Model for DerivedRowWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = *last;
         match action {
             Action::Event(number) => next.replica = last.replica.successors(last.is_lost)[number],

@@ -1,118 +1,121 @@
-//! Changes of one row that go through several nodes, each of which tells a listener of those that went through it.
+//! Changes of one row through several nodes, each of which delivers the events for the changes that it coordinated.
 //!
-//! The row itself is as small as claims C1 and C3 allow: a write that is not above what is there gets a new stamp.
+//! The row is reduced to what claims C1 and C3 guarantee: a write whose stamp is not above the row's is retried with a
+//! new stamp.
 
 use stateright::{Model, Path, Property};
-use trellis_spec::events::{Note, Question, Turn, answer};
+use trellis_spec::events::{DeliveryBarrier, OrderQuery, PendingChange, serve_query};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
 
-use super::rules::{Less, without};
+use super::rules::{MutantRules, without};
 use crate::search::check::{Report, Search, explore};
 
-/// Changes, and the node that each goes through.
+/// The changes, and the node that coordinates each.
 #[derive(Clone, Debug)]
 pub struct EventWorld {
-    through: Vec<NodeId>,
-    lacks: Option<Flaw>,
+    coordinators: Vec<NodeId>,
+    missing_guard: Option<Flaw>,
 }
 
-/// How far a change is.
+/// The progress of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
-    Wanted,
-    /// Under a number of its node.
-    Noted(u64),
-    /// It has a stamp, and is on its way to the row.
+    NotStarted,
+    /// Its node has recorded it under this sequence number.
+    Recorded(u64),
+    /// It has a stamp, and is in flight to the row.
     Proposed(u64, Stamp),
-    /// The row took it, and its node does not know yet.
-    Taken(u64, Stamp),
-    Waits(Stamp, Turn),
-    Told,
+    /// The row has accepted it, but its node has not received the reply.
+    Accepted(u64, Stamp),
+    Waiting(Stamp, DeliveryBarrier),
+    Delivered,
 }
 
 /// A state of the world.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     changes: Vec<Stage>,
-    /// The last number of each node, and the last stamp.
+    /// The last sequence number of each node. `issued` is the time of the last stamp.
     numbers: Vec<u64>,
     issued: u64,
     row: Stamp,
-    told: Vec<Stamp>,
+    delivered: Vec<Stamp>,
 }
 
-/// A change moves on, or asks a node whether its turn has come.
+/// One step. The number identifies a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// To its next stage.
+    /// The change advances to its next stage.
     MovesOn(usize),
-    /// The answer of a node arrives.
-    Hears(usize, NodeId, Question),
+    /// The change's coordinator queries a node for earlier events, and receives the reply.
+    Hears(usize, NodeId, OrderQuery),
 }
 
 impl EventWorld {
-    /// `ABA` are three changes, the second of which goes through another node.
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    /// Each letter is a change through that node: `ABA` is three changes, the second through a different node.
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let node = |name: u8| NodeId(u64::from(name - b'A'));
         EventWorld {
-            through: script.bytes().map(node).collect(),
-            lacks,
+            coordinators: script.bytes().map(node).collect(),
+            missing_guard,
         }
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        let last = self.through.iter().map(|node| node.0).max().unwrap_or(0);
+        let last = self.coordinators.iter().map(|node| node.0).max().unwrap_or(0);
         (0..=last).map(NodeId)
     }
 
-    fn rules(&self) {
-        match self.lacks {
+    fn select_rules(&self) {
+        match self.missing_guard {
             Some(flaw) => without(flaw).take_effect(),
             None => super::rules::sound().take_effect(),
         }
     }
 
-    fn notes(&self, state: &State, at: NodeId) -> Vec<Note> {
+    fn notes(&self, state: &State, at: NodeId) -> Vec<PendingChange> {
         let here = self
-            .through
+            .coordinators
             .iter()
             .zip(&state.changes)
-            .filter(|(through, _)| **through == at);
-        let noted = here.filter_map(|(_, stage)| match stage {
-            Stage::Wanted | Stage::Told => None,
-            Stage::Noted(number) | Stage::Proposed(number, _) | Stage::Taken(number, _) => {
-                Some(Note::Unsettled(*number))
+            .filter(|(node, _)| **node == at);
+        let notes = here.filter_map(|(_, stage)| match stage {
+            Stage::NotStarted | Stage::Delivered => None,
+            Stage::Recorded(number) | Stage::Proposed(number, _) | Stage::Accepted(number, _) => {
+                Some(PendingChange::Unsettled(*number))
             }
-            Stage::Waits(made, _) => Some(Note::Made(*made)),
+            Stage::Waiting(stamp, _) => Some(PendingChange::Made(*stamp)),
         });
-        noted.collect()
+        notes.collect()
     }
 
-    fn moved(&self, state: &State, change: usize) -> State {
-        let (mut next, me) = (state.clone(), self.through[change]);
+    fn advance(&self, state: &State, change: usize) -> State {
+        let (mut next, me) = (state.clone(), self.coordinators[change]);
         next.changes[change] = match &state.changes[change] {
-            Stage::Wanted => {
+            Stage::NotStarted => {
                 let last = &mut next.numbers[me.0 as usize];
                 *last += 1;
-                Stage::Noted(*last)
+                Stage::Recorded(*last)
             }
-            Stage::Noted(number) => {
+            Stage::Recorded(number) => {
                 next.issued += 1;
                 Stage::Proposed(*number, Stamp::new(next.issued, me.0))
             }
-            Stage::Proposed(number, made) if *made > state.row => {
-                next.row = *made;
-                Stage::Taken(*number, *made)
+            Stage::Proposed(number, stamp) if *stamp > state.row => {
+                next.row = *stamp;
+                Stage::Accepted(*number, *stamp)
             }
-            Stage::Proposed(number, _) => Stage::Noted(*number),
-            Stage::Taken(_, made) => Stage::Waits(*made, Turn::new::<Less>(*made, me, self.nodes())),
-            Stage::Waits(made, _) => {
-                next.told.push(*made);
-                Stage::Told
+            Stage::Proposed(number, _) => Stage::Recorded(*number),
+            Stage::Accepted(_, stamp) => {
+                Stage::Waiting(*stamp, DeliveryBarrier::new::<MutantRules>(*stamp, me, self.nodes()))
             }
-            Stage::Told => Stage::Told,
+            Stage::Waiting(stamp, _) => {
+                next.delivered.push(*stamp);
+                Stage::Delivered
+            }
+            Stage::Delivered => Stage::Delivered,
         };
         next
     }
@@ -124,25 +127,29 @@ impl Model for EventWorld {
 
     fn init_states(&self) -> Vec<State> {
         vec![State {
-            changes: vec![Stage::Wanted; self.through.len()],
+            changes: vec![Stage::NotStarted; self.coordinators.len()],
             numbers: vec![0; self.nodes().count()],
             issued: 0,
             row: Stamp::ZERO,
-            told: Vec::new(),
+            delivered: Vec::new(),
         }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (change, stage) in state.changes.iter().enumerate() {
             match stage {
-                Stage::Told => {}
-                Stage::Waits(_, turn) if !turn.has_come() => {
+                Stage::Delivered => {}
+                Stage::Waiting(_, turn) if !turn.is_clear() => {
                     actions.extend(
-                        turn.questions()
+                        turn.queries()
                             .map(|(node, question)| Action::Hears(change, node, question)),
                     );
                 }
-                Stage::Waits(..) | Stage::Wanted | Stage::Noted(_) | Stage::Proposed(..) | Stage::Taken(..) => {
+                Stage::Waiting(..)
+                | Stage::NotStarted
+                | Stage::Recorded(_)
+                | Stage::Proposed(..)
+                | Stage::Accepted(..) => {
                     actions.push(Action::MovesOn(change));
                 }
             }
@@ -150,14 +157,14 @@ impl Model for EventWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.rules();
+        self.select_rules();
         let next = match action {
-            Action::MovesOn(change) => self.moved(last, change),
+            Action::MovesOn(change) => self.advance(last, change),
             Action::Hears(change, node, question) => {
                 let mut next = last.clone();
-                let said = answer::<Less>(question, last.numbers[node.0 as usize], self.notes(last, node));
-                if let Stage::Waits(_, turn) = &mut next.changes[change] {
-                    turn.hear(node, said);
+                let reply = serve_query::<MutantRules>(question, last.numbers[node.0 as usize], self.notes(last, node));
+                if let Stage::Waiting(_, turn) = &mut next.changes[change] {
+                    turn.on_reply(node, reply);
                 }
                 next
             }
@@ -169,17 +176,17 @@ impl Model for EventWorld {
         vec![
             Property::always(
                 "events are delivered in the order of their changes",
-                |_, state: &State| state.told.is_sorted(),
+                |_, state: &State| state.delivered.is_sorted(),
             ),
             Property::always(
                 "a pending event is eventually delivered",
                 |world: &EventWorld, state: &State| {
-                    let is_over = world.next_steps(state).is_empty();
-                    !is_over || state.changes.iter().all(|stage| *stage == Stage::Told)
+                    let is_finished = world.next_steps(state).is_empty();
+                    !is_finished || state.changes.iter().all(|stage| *stage == Stage::Delivered)
                 },
             ),
             Property::sometimes("all events are delivered", |_, state: &State| {
-                state.changes.iter().all(|stage| *stage == Stage::Told)
+                state.changes.iter().all(|stage| *stage == Stage::Delivered)
             }),
         ]
     }

@@ -1,8 +1,8 @@
 //! The deliberate exceptions to the claims.
 //!
-//! A world normally tolerates an exception: its checker accepts the outcome, or the fault that causes it cannot happen. A
-//! size that [expects](crate::claim::Size::exception) the exception removes that tolerance, and must find a violation. The
-//! documentation therefore cannot list an exception that the protocols no longer have.
+//! A world normally tolerates an exception: its checker accepts the outcome, or the fault that causes it cannot happen.
+//! A size that [expects](crate::claim::Size::exception) the exception removes that tolerance, and must find a
+//! violation. The documentation therefore cannot list an exception that the protocols no longer have.
 
 /// A case in which a claim does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

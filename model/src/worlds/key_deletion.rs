@@ -1,8 +1,9 @@
 //! Writes that use an encryption key, concurrent with the deletion of that key.
 //!
-//! The key, the intents and the rows are linearizable registers, as claims C1 to C5 and C11 allow. A row that was settled above
-//! a write's last stamp rejects that write, as in claim C10. Any step can be delayed indefinitely, and a proposal can arrive
-//! after its writer has timed out. A lock is never released, and a scan is one step because no lock can appear after the fence.
+//! The key, the intents and the rows are linearizable registers, as claims C1 to C5 and C11 allow. A row that was
+//! settled above a write's last stamp rejects that write, as in claim C10. Any step can be delayed indefinitely, and a
+//! proposal can arrive after its writer has timed out. A lock is never released, and a scan is one step because no lock
+//! can appear after the fence.
 
 use stateright::{Model, Path, Property};
 use trellis_spec::flaw::Flaw;
@@ -10,7 +11,7 @@ use trellis_spec::key_deletion::{
     Admission, AdmissionStep, Deletion, DeletionStep, KeyState, WriteEnd, may_reuse_intent,
 };
 
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 /// Writes to different rows, and the node that coordinates each.
@@ -19,7 +20,7 @@ pub struct KeyWorld {
     nodes: Vec<u8>,
     /// Whether each write locks a version.
     locks: Vec<bool>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -68,10 +69,14 @@ pub enum Action {
 
 impl KeyWorld {
     /// `AAB` is three writes, the first two through the same node. A write in lower case locks a version.
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let nodes = script.to_ascii_uppercase().into_bytes();
         let locks = script.chars().map(char::is_lowercase).collect();
-        KeyWorld { nodes, locks, lacks }
+        KeyWorld {
+            nodes,
+            locks,
+            missing_guard,
+        }
     }
 
     fn has_locked_version(&self, state: &State) -> bool {
@@ -82,7 +87,7 @@ impl KeyWorld {
     fn write(&self, state: &mut State, at: usize) {
         let mut write = state.writes[at];
         match &mut write.stage {
-            Stage::Admitting(admission) => match admission.step::<Less>() {
+            Stage::Admitting(admission) => match admission.step::<MutantRules>() {
                 AdmissionStep::RecordIntent => {
                     let mut others = state.writes.iter_mut().zip(&self.nodes);
                     if let Some((other, _)) = others.find(|(other, node)| other.is_reusable && **node == self.nodes[at])
@@ -105,12 +110,12 @@ impl KeyWorld {
 
 impl Write {
     fn end(&mut self, stage: Stage, end: WriteEnd) {
-        (self.stage, self.is_reusable) = (stage, may_reuse_intent::<Less>(end));
+        (self.stage, self.is_reusable) = (stage, may_reuse_intent::<MutantRules>(end));
     }
 }
 
 fn delete(state: &mut State, has_locked_version: bool) {
-    let step = state.deletion.step::<Less>();
+    let step = state.deletion.step::<MutantRules>();
     match step {
         DeletionStep::ScanLocks if has_locked_version => return state.deletion.on_lock_found(),
         DeletionStep::ScanLocks => {}
@@ -163,7 +168,7 @@ impl Model for KeyWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Writer(at) => self.write(&mut next, at),

@@ -1,8 +1,8 @@
 //! A lifecycle rule in the row of a bucket, which forced layouts roll back to any earlier value.
 //!
-//! The row is an atomic register. A node learns of a force at the latest when it reads the row, because the survivors reply with
-//! their view. A request reads the row and then replaces it by compare-and-swap, so it is one step, but it may have determined the
-//! last force at any earlier time.
+//! The row is an atomic register. A node learns of a force at the latest when it reads the row, because the survivors
+//! reply with their view. A request reads the row and then replaces it by compare-and-swap, so it is one step, but it
+//! may have determined the last force at any earlier time.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::recovery::LifecycleConfirmation;
 
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 /// The requests and forces, which occur in any order.
 #[derive(Clone, Debug)]
 pub struct LifecycleWorld {
     script: Vec<char>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,9 +62,9 @@ pub enum Action {
 
 impl LifecycleWorld {
     /// `W` writes the rule, `R` removes it, `C` confirms it, `S` changes another setting, and `F` is a force.
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let script = script.chars().collect();
-        LifecycleWorld { script, lacks }
+        LifecycleWorld { script, missing_guard }
     }
 }
 
@@ -83,7 +83,7 @@ impl State {
             self.is_wanted = self.row.has_rule;
         }
         self.row.confirmation = match self.row.has_rule {
-            true => self.row.confirmation.after_change::<Less>(names_rules, known),
+            true => self.row.confirmation.after_change::<MutantRules>(names_rules, known),
             false => LifecycleConfirmation::default(),
         };
         self.earlier_rows.insert(self.row);
@@ -112,7 +112,7 @@ impl Model for LifecycleWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Request(letter, known) => next.request(letter, known)?,
@@ -125,7 +125,7 @@ impl Model for LifecycleWorld {
             Action::Learn => next.known = last.metadata_lost,
             Action::Apply => {
                 let (row, was_wanted) = last.cached?;
-                if row.has_rule && row.confirmation.allows_rules::<Less>(last.known) {
+                if row.has_rule && row.confirmation.allows_rules::<MutantRules>(last.known) {
                     next.applied = Some(was_wanted);
                 }
             }

@@ -1,4 +1,8 @@
-//! What is checked: the rules of the specification with clients and faults around them.
+//! The worlds that the model checker explores.
+//!
+//! A world is a small system of clients, replicas and faults around the protocol code of `trellis-spec`. It supplies
+//! the network, the clocks and the disks, and calls that code for every protocol decision. Each world can disable one
+//! guard of the protocol ([`rules`]), so that a claim can show that it depends on that guard.
 
 pub mod annotations;
 pub mod blocks;

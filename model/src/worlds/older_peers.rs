@@ -1,14 +1,15 @@
 //! A peer that cannot read a newer kind of row decides a deletion, while an upgraded node writes such a row.
 //!
-//! Each of three replicas receives, serves and replies to the older peer's requests in separate steps, and any step can be delayed
-//! indefinitely. The older peer consults only what its version knows, and the writer's rounds are those of claims C12 and V6.
+//! Each of three replicas receives, serves and replies to the older peer's requests in separate steps, and any step can
+//! be delayed indefinitely. The older peer consults only what its version knows, and the writer's rounds are those of
+//! claims C12 and V6.
 
 use stateright::{Model, Path, Property};
 use trellis_spec::compatibility::{Check, admits};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::majority;
 
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 const REPLICAS: usize = 3;
@@ -20,7 +21,7 @@ const NEW_FORMAT: u32 = 2;
 pub struct OlderPeerWorld {
     writes: Vec<Write>,
     requests: Vec<Request>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,9 +97,9 @@ impl State {
 }
 
 impl OlderPeerWorld {
-    /// The upgraded node writes an object (`O`) or a version (`V`), or deletes the original object (`D`). The older peer closes
-    /// the gate (`c`), lists the bucket (`l`), or inquires about the original object (`i`).
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    /// The upgraded node writes an object (`O`) or a version (`V`), or deletes the original object (`D`). The older
+    /// peer closes the gate (`c`), lists the bucket (`l`), or inquires about the original object (`i`).
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let (mut writes, mut requests) = (Vec::new(), Vec::new());
         for letter in script.chars() {
             match letter {
@@ -114,7 +115,7 @@ impl OlderPeerWorld {
         OlderPeerWorld {
             writes,
             requests,
-            lacks,
+            missing_guard,
         }
     }
 
@@ -137,7 +138,7 @@ impl OlderPeerWorld {
     }
 
     fn request(&self, replica: &mut Replica, number: usize) {
-        let is_admitted = |check| admits::<Less>(OLD_FORMAT, replica.format, check);
+        let is_admitted = |check| admits::<MutantRules>(OLD_FORMAT, replica.format, check);
         replica.requests[number] = match replica.requests[number] {
             Stage::Sent if is_admitted(Check::Arrival) => {
                 replica.is_late[number] = replica.format == NEW_FORMAT;
@@ -186,7 +187,7 @@ impl Model for OlderPeerWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Write(number, at) => self.write(&mut next.0[at], number),

@@ -1,7 +1,7 @@
-//! The rules in force in a world: sound ones, or sound but for one guard.
+//! The rules that a world runs: the correct protocol, or a mutant with guards removed.
 //!
-//! The specification takes the choice as a type. [`Protocol`] hides it, so that worlds, checkers and claims are compiled
-//! once.
+//! `spec` takes the choice as a type parameter. [`Protocol`] hides that parameter, so that worlds, checkers and claims
+//! are compiled only once.
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -15,20 +15,23 @@ use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{self, Accepted, Copied, Request, Served};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{self, Inward, Reports};
+use trellis_spec::tombstone::{self, Reports, SyncActivity};
 
-use crate::operations::coordinator::{Coordinator, Raised};
-use crate::operations::operation::{self, Order};
+use crate::operations::coordinator::{Coordinator, ViewChange};
+use crate::operations::operation::{self, OperationSpec};
 use crate::operations::sync::Syncer;
-use crate::operations::value::Cargo;
+use crate::operations::value::RowValue;
 
-/// The rules without the guards that this thread is told to leave out. One type for all flaws, or the specification would
-/// be compiled once for each.
+/// The rules without the guards that are disabled on the current thread. One type serves all flaws, because `spec`
+/// would otherwise be compiled once for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Less;
+pub struct MutantRules;
+
+#[doc(hidden)]
+pub use self::MutantRules as Less;
 
 thread_local! {
-    static LEFT_OUT: Cell<Flaws> = const { Cell::new(Flaws::NONE) };
+    static DISABLED: Cell<Flaws> = const { Cell::new(Flaws::NONE) };
 }
 
 /// A set of flaws, with one bit for each. It grows with the specification.
@@ -48,37 +51,38 @@ impl Flaws {
     }
 }
 
-impl Rules for Less {
+impl Rules for MutantRules {
     fn lacks(flaw: Flaw) -> bool {
-        LEFT_OUT.get().contains(flaw)
+        DISABLED.get().contains(flaw)
     }
 }
 
-/// A replica and its coordinators, under some rules.
+/// The protocol code of replicas and coordinators, under one choice of rules.
 pub trait Protocol: Send + Sync {
-    /// Makes this thread follow these rules from now on. Worlds call it before anything else.
+    /// Selects these rules for the current thread. A world must call this before it runs any protocol code.
     fn take_effect(&self);
-    /// A replica answers a request about one row.
-    fn serve(&self, admitted: &Admitted, stored: &StoredRow<Cargo>, request: &Request<Cargo>) -> Served<Cargo>;
-    /// An elector of the next layout answers.
-    fn serve_elector(&self, cell: &register::Cell<Cargo>, request: &Request<Cargo>) -> Served<Cargo>;
-    /// Who elects the layout after this one.
+    /// Serves a request for one row on a replica.
+    fn serve(&self, admitted: &Admitted, stored: &StoredRow<RowValue>, request: &Request<RowValue>)
+    -> Served<RowValue>;
+    /// Serves a request on an elector of the next layout.
+    fn serve_elector(&self, cell: &register::Cell<RowValue>, request: &Request<RowValue>) -> Served<RowValue>;
+    /// The electors of the layout that follows `newest`.
     fn electors(&self, newest: &Layout) -> ReplicaSets;
-    /// An operation, not yet started.
-    fn coordinator(&self, order: &Order, sets: ReplicaSets) -> Box<dyn Coordinator>;
-    /// A new owner's sync, not yet started.
-    fn syncer(&self, raised: Raised) -> Box<dyn Coordinator>;
-    /// Does a row keep its leaf from being like that of any other node?
-    fn is_set_apart(&self, cell: &register::Cell<Cargo>) -> bool;
-    /// Epoch fencing at a replica.
-    fn admit(&self, knowledge: &Knowledge, me: NodeId, asked: View) -> Result<Admitted, Refusal>;
-    /// What a phase needs majorities of under the view of this knowledge.
+    /// Creates the coordinator of an operation, without starting it.
+    fn coordinator(&self, order: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator>;
+    /// Creates the sync of a new owner, without starting it.
+    fn syncer(&self, raised: ViewChange) -> Box<dyn Coordinator>;
+    /// Whether a row forces its digest leaf to differ from that of every other node.
+    fn is_set_apart(&self, cell: &register::Cell<RowValue>) -> bool;
+    /// Applies epoch fencing to a request on a replica.
+    fn admit(&self, knowledge: &Knowledge, me: NodeId, request_view: View) -> Result<Admitted, Refusal>;
+    /// The replica sets in which a phase needs majorities, under the view of `knowledge`.
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets;
-    /// Where a new owner pulls from.
+    /// The nodes from which a new owner pulls.
     fn sources(&self, knowledge: &Knowledge, me: NodeId, health: Health) -> Sources;
-    /// A settled value is copied into a row.
-    fn copy(&self, cell: &register::Cell<Cargo>, held: &Accepted<Cargo>) -> Copied<Cargo>;
-    /// May a node take this layout for the oldest active one?
+    /// Copies a settled value into a row.
+    fn copy(&self, cell: &register::Cell<RowValue>, held: &Accepted<RowValue>) -> Copied<RowValue>;
+    /// The proof that a node may treat `lo` as the oldest active layout, if there is one.
     fn certificate(
         &self,
         knowledge: &Knowledge,
@@ -86,68 +90,73 @@ pub trait Protocol: Send + Sync {
         lo: LayoutVersion,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Certificate>;
-    /// May a node drop its rows?
+    /// The proof that a node may drop its rows, if there is one.
     fn droppable(
         &self,
         knowledge: &Knowledge,
         me: NodeId,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Droppable>;
-    /// May a node be in the next layout?
+    /// Whether a node may be in the next layout.
     fn may_enter(&self, knowledge: &Knowledge, me: NodeId, lo: LayoutVersion) -> bool;
-    /// Does a node serve the partition that it entered?
+    /// Whether a node serves the partition that it has entered.
     fn is_open(&self, entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool;
-    /// May a node forget rows on reports under a view?
-    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: Inward) -> bool;
-    /// Do reports allow to forget a tombstone?
+    /// Whether a node may purge tombstones on the basis of reports under `view`.
+    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: SyncActivity) -> bool;
+    /// Whether the reports allow a tombstone to be purged.
     fn allow(&self, reports: &Reports, tombstone: Stamp) -> bool;
-    /// The floor after a tombstone was forgotten.
-    fn forgotten(&self, cell: &register::Cell<Cargo>, floor: Stamp, tombstone: Stamp) -> Option<Stamp>;
-    /// Is this guard of the driver's left out?
+    /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
+    fn forgotten(&self, cell: &register::Cell<RowValue>, floor: Stamp, tombstone: Stamp) -> Option<Stamp>;
+    /// Whether this guard is disabled. Worlds use it for guards that belong to the driver rather than to `spec`.
     fn lacks(&self, flaw: Flaw) -> bool;
-    /// The same rules without this guard as well.
+    /// The same rules, with this guard disabled as well.
     fn less(&self, flaw: Flaw) -> Arc<dyn Protocol>;
 }
 
-/// The one partition of every world.
+/// The only partition of a world.
 pub const PARTITION: Partition = Partition(0);
 
-struct Run<R> {
-    left_out: Flaws,
+struct ProtocolWith<R> {
+    disabled: Flaws,
     rules: PhantomData<R>,
 }
 
-impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
+impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
     fn take_effect(&self) {
-        LEFT_OUT.set(self.left_out);
+        DISABLED.set(self.disabled);
     }
 
-    fn serve(&self, admitted: &Admitted, stored: &StoredRow<Cargo>, request: &Request<Cargo>) -> Served<Cargo> {
-        serve_row::<Cargo, R>(admitted, stored, u64::MAX, 0, request)
+    fn serve(
+        &self,
+        admitted: &Admitted,
+        stored: &StoredRow<RowValue>,
+        request: &Request<RowValue>,
+    ) -> Served<RowValue> {
+        serve_row::<RowValue, R>(admitted, stored, u64::MAX, 0, request)
     }
 
-    fn serve_elector(&self, cell: &register::Cell<Cargo>, request: &Request<Cargo>) -> Served<Cargo> {
-        layout::serve_elector::<Cargo, R>(cell, request)
+    fn serve_elector(&self, cell: &register::Cell<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
+        layout::serve_elector::<RowValue, R>(cell, request)
     }
 
     fn electors(&self, newest: &Layout) -> ReplicaSets {
         layout::electors::<R>(newest)
     }
 
-    fn coordinator(&self, order: &Order, sets: ReplicaSets) -> Box<dyn Coordinator> {
+    fn coordinator(&self, order: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator> {
         operation::coordinator::<R>(order, sets)
     }
 
-    fn syncer(&self, raised: Raised) -> Box<dyn Coordinator> {
+    fn syncer(&self, raised: ViewChange) -> Box<dyn Coordinator> {
         Box::new(Syncer::<R>::new(raised))
     }
 
-    fn is_set_apart(&self, cell: &register::Cell<Cargo>) -> bool {
-        layout::is_set_apart::<Cargo, R>(cell)
+    fn is_set_apart(&self, cell: &register::Cell<RowValue>) -> bool {
+        layout::is_set_apart::<RowValue, R>(cell)
     }
 
-    fn admit(&self, knowledge: &Knowledge, me: NodeId, asked: View) -> Result<Admitted, Refusal> {
-        knowledge.admit::<R>(me, PARTITION, asked)
+    fn admit(&self, knowledge: &Knowledge, me: NodeId, request_view: View) -> Result<Admitted, Refusal> {
+        knowledge.admit::<R>(me, PARTITION, request_view)
     }
 
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets {
@@ -158,7 +167,7 @@ impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
         Sources::of::<R>(knowledge, me, PARTITION, health)
     }
 
-    fn copy(&self, cell: &register::Cell<Cargo>, held: &Accepted<Cargo>) -> Copied<Cargo> {
+    fn copy(&self, cell: &register::Cell<RowValue>, held: &Accepted<RowValue>) -> Copied<RowValue> {
         cell.copy::<R>(held)
     }
 
@@ -189,16 +198,16 @@ impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
         layout::is_open::<R>(entered, synced, raised)
     }
 
-    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: Inward) -> bool {
-        tombstone::may_forget::<R>(knowledge, me, PARTITION, view, inward)
+    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: SyncActivity) -> bool {
+        tombstone::may_purge::<R>(knowledge, me, PARTITION, view, inward)
     }
 
     fn allow(&self, reports: &Reports, ballot: Stamp) -> bool {
         reports.allow::<R>(ballot)
     }
 
-    fn forgotten(&self, cell: &register::Cell<Cargo>, floor: Stamp, ballot: Stamp) -> Option<Stamp> {
-        tombstone::forgotten::<Cargo, R>(cell, floor, ballot)
+    fn forgotten(&self, cell: &register::Cell<RowValue>, floor: Stamp, ballot: Stamp) -> Option<Stamp> {
+        tombstone::floor_after_purge::<RowValue, R>(cell, floor, ballot)
     }
 
     fn lacks(&self, flaw: Flaw) -> bool {
@@ -206,17 +215,17 @@ impl<R: Rules + Send + Sync + 'static> Protocol for Run<R> {
     }
 
     fn less(&self, flaw: Flaw) -> Arc<dyn Protocol> {
-        Arc::new(Run {
-            left_out: self.left_out.with(flaw),
-            rules: PhantomData::<Less>,
+        Arc::new(ProtocolWith {
+            disabled: self.disabled.with(flaw),
+            rules: PhantomData::<MutantRules>,
         })
     }
 }
 
-/// The rules as they are meant.
+/// The correct rules, with all guards.
 pub fn sound() -> Arc<dyn Protocol> {
-    Arc::new(Run {
-        left_out: Flaws::NONE,
+    Arc::new(ProtocolWith {
+        disabled: Flaws::NONE,
         rules: PhantomData::<Sound>,
     })
 }

@@ -9,8 +9,8 @@ use trellis_spec::register::corrupt::{abstains, discards_version, promises_witho
 use trellis_spec::register::{Accepted, Attempt, Cell, Content, OpId, Reply, Request, Settle, Step};
 use trellis_spec::stamp::Stamp;
 
-use super::rules::{Less, sound, without};
-use crate::operations::value::{Body, Cargo, OpIndex};
+use super::rules::{MutantRules, sound, without};
+use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::search::check::{Report, Search, explore};
 
 /// The times of the version, of the ceiling, of the discarding tombstone and of the attempt to settle.
@@ -22,18 +22,18 @@ const SETTLED: u64 = 5;
 /// The replicas at the start.
 #[derive(Clone, Debug)]
 pub struct SoleReplicaWorld {
-    replicas: Vec<Option<Cell<Cargo>>>,
-    lacks: Option<Flaw>,
+    replicas: Vec<Option<Cell<RowValue>>>,
+    missing_guard: Option<Flaw>,
 }
 
 /// A state of the world.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     /// `None` is a lost head.
-    replicas: Vec<Option<Cell<Cargo>>>,
-    settle: Settle<Cargo, Less>,
+    replicas: Vec<Option<Cell<RowValue>>>,
+    settle: Settle<RowValue, MutantRules>,
     /// The current round and its request; `None` once the attempt has ended.
-    sent: Option<(u32, Request<Cargo>)>,
+    sent: Option<(u32, Request<RowValue>)>,
     is_settled: bool,
 }
 
@@ -46,7 +46,7 @@ pub enum Action {
     Discard(usize),
 }
 
-fn accepted(time: u64, content: Content<Cargo>) -> Accepted<Cargo> {
+fn accepted(time: u64, content: Content<RowValue>) -> Accepted<RowValue> {
     Accepted {
         ballot: Stamp::new(time, 1),
         op: OpId([time as u8; 16]),
@@ -55,25 +55,26 @@ fn accepted(time: u64, content: Content<Cargo>) -> Accepted<Cargo> {
     }
 }
 
-fn is_intact(replica: &Option<Cell<Cargo>>) -> bool {
+fn is_intact(replica: &Option<Cell<RowValue>>) -> bool {
     let held = replica.as_ref().and_then(|cell| cell.accepted.as_ref());
     held.is_some_and(|held| held.content.live().is_some() && held.content.is_whole())
 }
 
-fn apply(replica: &mut Option<Cell<Cargo>>, request: &Request<Cargo>) -> Reply<Cargo> {
+fn apply(replica: &mut Option<Cell<RowValue>>, request: &Request<RowValue>) -> Reply<RowValue> {
     let cell = replica.clone();
-    let cell = cell.unwrap_or_else(|| substitute::<Cargo, Less>(Stamp::new(CEILING, 0)));
-    let served = cell.serve::<Less>(Stamp::ZERO, request);
+    let cell = cell.unwrap_or_else(|| substitute::<RowValue, MutantRules>(Stamp::new(CEILING, 0)));
+    let served = cell.serve::<MutantRules>(Stamp::ZERO, request);
     *replica = served.changed.or(replica.take());
     served.reply
 }
 
 impl SoleReplicaWorld {
-    /// Each letter is a replica that is intact (`I`), has lost the body (`B`) or the head (`H`), or missed the write (`-`).
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    /// Each letter is a replica that is intact (`I`), has lost the body (`B`) or the head (`H`), or missed the write
+    /// (`-`).
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let holding = |body| Cell {
             promised: Stamp::new(WRITTEN, 1),
-            accepted: Some(accepted(WRITTEN, Content::Value(Cargo::Object(OpIndex(0), body)))),
+            accepted: Some(accepted(WRITTEN, Content::Value(RowValue::Object(OpIndex(0), body)))),
         };
         let replica = |letter| match letter {
             'I' => Some(holding(Body::Here)),
@@ -82,15 +83,18 @@ impl SoleReplicaWorld {
             _ => Some(Cell::default()),
         };
         let replicas = script.chars().map(replica).collect();
-        SoleReplicaWorld { replicas, lacks }
+        SoleReplicaWorld {
+            replicas,
+            missing_guard,
+        }
     }
 
     fn settle(&self, state: &mut State, at: usize) -> Option<()> {
         let (round, request) = state.sent.clone()?;
         let is_served = match &state.replicas[at] {
             Some(cell) if cell.accepted.as_ref().is_none_or(|held| held.content.is_whole()) => true,
-            Some(_) if promises_without_body::<_, Less>(&request, self.replicas.len() == 1) => true,
-            Some(_) | None => !abstains::<_, Less>(&request),
+            Some(_) if promises_without_body::<_, MutantRules>(&request, self.replicas.len() == 1) => true,
+            Some(_) | None => !abstains::<_, MutantRules>(&request),
         };
         let reply = is_served.then(|| apply(&mut state.replicas[at], &request))?;
         match state.settle.on_reply(round, NodeId(at as _), reply) {
@@ -126,13 +130,13 @@ impl Model for SoleReplicaWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Settle(at) => self.settle(&mut next, at)?,
             Action::Discard(at) => {
                 let request = Request::Write(accepted(DISCARDED, Content::Tombstone));
-                if discards_version::<_, Less>(&request, last.replicas[at].is_none(), self.replicas.len() == 1) {
+                if discards_version::<_, MutantRules>(&request, last.replicas[at].is_none(), self.replicas.len() == 1) {
                     apply(&mut next.replicas[at], &request);
                 }
             }

@@ -1,14 +1,15 @@
 //! A node that writes, restarts and is restored from a snapshot, while it reports its commit position to two peers.
 //!
-//! The script is a budget: its events happen in any order. The snapshot is taken at any moment, also while the node runs, and any
-//! exchange with a peer can be delayed indefinitely. Recording a rejection is one step with the check that causes it.
+//! The script is a budget: its events happen in any order. The snapshot is taken at any moment, also while the node
+//! runs, and any exchange with a peer can be delayed indefinitely. Recording a rejection is one step with the check
+//! that causes it.
 
 use stateright::{Model, Path, Property};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::incarnation::{History, Position, Start, remember};
 
 use super::exception::Exception;
-use super::rules::{Less, sound, without};
+use super::rules::{MutantRules, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 const PEERS: usize = 2;
@@ -22,7 +23,7 @@ const FIRST: Start = Start {
 #[derive(Clone, Debug)]
 pub struct StaleCopyWorld {
     events: Vec<Event>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
     exception: Option<Exception>,
 }
 
@@ -138,7 +139,7 @@ impl State {
             opened_at: self.directory.commits,
         };
         let mut history = self.directory.history.clone();
-        history.begin::<Less>(start);
+        history.begin::<MutantRules>(start);
         let trust = match event == Event::OlderRelease {
             true => Trust::Checked,
             false => Trust::Unchecked,
@@ -172,7 +173,7 @@ impl State {
 
     fn check(&mut self, at: usize) -> Option<()> {
         let (process, position) = (self.process.as_mut()?, self.peers[at].position);
-        if process.history.contains::<Less>(position) {
+        if process.history.contains::<MutantRules>(position) {
             process.peers[at] = Trust::Checked;
         } else {
             process.history.reject(position.commits);
@@ -194,7 +195,7 @@ impl State {
                 process.peers[at] = Trust::Accepted;
                 process
                     .history
-                    .prune::<Less>(1, process.peers == [Trust::Accepted; PEERS]);
+                    .prune::<MutantRules>(1, process.peers == [Trust::Accepted; PEERS]);
             }
             Err(missing) => {
                 process.history.reject(missing);
@@ -207,7 +208,7 @@ impl State {
 
 impl StaleCopyWorld {
     /// The world of a script with at most eight of the letters of [`Event`].
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>, exception: Option<Exception>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>, exception: Option<Exception>) -> Self {
         let event = |letter| match letter {
             'W' => Event::Write,
             'S' => Event::Start,
@@ -223,7 +224,7 @@ impl StaleCopyWorld {
         };
         StaleCopyWorld {
             events: script.chars().map(event).collect(),
-            lacks,
+            missing_guard,
             exception,
         }
     }
@@ -288,7 +289,7 @@ impl Model for StaleCopyWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Happen(index, event) => next.happen(index, event)?,

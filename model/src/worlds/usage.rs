@@ -1,8 +1,9 @@
 //! One usage query that runs concurrently with unconditional writes and deletions.
 //!
-//! Rows are reduced to what claims C1 and C3 guarantee: operations are ordered as in the script, a replica keeps the newest one
-//! that it has received, and an operation is acknowledged once a majority of every active layout has received it. A second
-//! layout can become active at any time. Its replicas never sync, so the first layout is never retired.
+//! Rows are reduced to what claims C1 and C3 guarantee: operations are ordered as in the script, a replica keeps the
+//! newest one that it has received, and an operation is acknowledged once a majority of every active layout has
+//! received it. A second layout can become active at any time. Its replicas never sync, so the first layout is never
+//! retired.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,8 @@ use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::usage::{Report, Usage, estimate, voters};
 
 use super::rows::layout_knowledge;
-use super::rules::{Less, PARTITION, sound, without};
-use crate::operations::script::{Deed, Kind, Script};
+use super::rules::{MutantRules, PARTITION, sound, without};
+use crate::operations::script::{Kind, Script, ScriptOp};
 use crate::operations::value::Key;
 use crate::search::check::{self, Search, explore};
 
@@ -24,10 +25,10 @@ pub type Layouts = &'static [&'static [u8]];
 /// The operations and layouts of one configuration.
 #[derive(Clone, Debug)]
 pub struct UsageWorld {
-    operations: Vec<Deed>,
+    operations: Vec<ScriptOp>,
     /// The knowledge of a coordinator after each layout has become active.
     stages: Vec<Knowledge>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 /// A state of the world.
@@ -63,7 +64,7 @@ pub enum Action {
 
 impl UsageWorld {
     /// The script may contain `W` and `DEL`.
-    pub(crate) fn new(script: &str, layouts: Layouts, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, layouts: Layouts, missing_guard: Option<Flaw>) -> Self {
         let script = Script::parse(script).expect("scripts of claims are well formed");
         let layouts: Vec<Vec<u8>> = layouts.iter().map(|nodes| nodes.to_vec()).collect();
         let replicas = layouts.iter().flatten().max().map_or(1, |highest| highest + 1);
@@ -72,12 +73,12 @@ impl UsageWorld {
         UsageWorld {
             operations: script.deeds,
             stages: stages.collect(),
-            lacks,
+            missing_guard,
         }
     }
 
     fn select_rules(&self) {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
     }
 
     fn write_quorum(&self, state: &State) -> ReplicaSets {
@@ -99,7 +100,8 @@ impl UsageWorld {
         for (key, op) in newest {
             if self.operations[op].kind == Kind::Write {
                 report.objects += 1;
-                // Versions of one key differ in size, so that a stale version shows. Different keys can have equal totals.
+                // Versions of one key differ in size, so that a stale version shows. Different keys can have equal
+                // totals.
                 report.bytes += 1 << self.operations[..op].iter().filter(|other| other.key == key).count();
                 report.written_by += 1 << op;
             }
@@ -111,7 +113,7 @@ impl UsageWorld {
         self.select_rules();
         let query = state.query.as_ref()?;
         let reports = query.reports.iter().map(|(node, report)| (*node, *report));
-        estimate::<Less>(&query.voters, reports).filter(|usage| usage.is_exact)
+        estimate::<MutantRules>(&query.voters, reports).filter(|usage| usage.is_exact)
     }
 
     /// Whether an exact result equals the totals of the operations that preceded the query, plus any concurrent ones.
@@ -186,7 +188,7 @@ impl Model for UsageWorld {
             Action::ActivateLayout => next.stage += 1,
             Action::StartQuery => {
                 next.query = Some(Query {
-                    voters: voters::<Less>(&self.stages[last.stage], PARTITION),
+                    voters: voters::<MutantRules>(&self.stages[last.stage], PARTITION),
                     preceding: last.acknowledged.clone(),
                     reports: BTreeMap::new(),
                 });

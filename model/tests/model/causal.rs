@@ -1,18 +1,18 @@
 //! The world of K2V items: its recorded seeds, and whether its searches are meaningful.
 
-use trellis_model::claim::{self, Claim, Effort, Particulars};
+use trellis_model::claim::{self, Claim, Effort, WorldConfig};
 use trellis_model::search::check::Search;
 use trellis_model::workbench::trial::Verdict;
 
 fn claims() -> [Claim; 5] {
-    ["K1", "K2", "K3", "K4", "K5"].map(|name| claim::find(name).expect("a claim of that name"))
+    ["K1", "K2", "K3", "K4", "K5"].map(|name| claim::find(name).expect("the claim exists"))
 }
 
 /// After a change to the protocol or the walks, `cargo model mutants NAME` prints the new seed.
 #[test]
 fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     for mutant in claims().iter().flat_map(|claim| &claim.mutants) {
-        let (Search::Biased { seed, .. }, Particulars::Causal(setup)) = (mutant.size.search, mutant.size.particulars)
+        let (Search::Biased { seed, .. }, WorldConfig::Causal(setup)) = (mutant.size.search, mutant.size.particulars)
         else {
             panic!("{} has no recorded seed", mutant.name);
         };
@@ -30,7 +30,7 @@ fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     }
 }
 
-/// The large sizes need more walks for this. `cargo model check` reports if theirs never do.
+/// Only small sizes are tested, because large ones need more walks. `cargo model check` reports their missing outcomes.
 #[test]
 fn random_walks_run_every_operation_to_success() {
     for size in claims().iter().flat_map(|claim| &claim.sizes) {

@@ -1,10 +1,10 @@
-//! The reductions of the model and its judge of histories, compared with slower ways to the same answers.
+//! Compares the model's reductions and its history checker with slower methods that must give the same verdicts.
 
 use std::collections::BTreeSet;
 
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use stateright::{Checker, HasDiscoveries, Model, Property};
-use trellis_model::claim::{self, Particulars, Size};
+use trellis_model::claim::{self, Size, WorldConfig};
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::{Kind, Script};
 use trellis_model::operations::value::{Condition, OpIndex};
@@ -39,7 +39,7 @@ const FLAWED: [(&str, Flaw); 7] = [
 ];
 
 #[test]
-fn handling_and_hearing_apart_gives_the_same_verdicts() {
+fn separate_delivery_of_replies_gives_the_same_verdicts() {
     for script in ["W|R", "W|RR", "INM|R"] {
         let mut apart = world(script);
         apart.fusion = Fusion::Apart;
@@ -134,8 +134,8 @@ fn returned(entry: &Entry) -> Option<Return> {
     }
 }
 
-/// Plays a history to stateright's tester: an operation that was answered before another began returns before that one
-/// begins.
+/// Checks a history with stateright's tester. Each operation's return is replayed before the invocation of every
+/// operation that started after it.
 fn is_linearizable(mut entries: Vec<Entry>) -> bool {
     let mut tester = LinearizabilityTester::new(Register(None));
     entries.retain(|entry| entry.outcome != Some(Outcome::Nothing));
@@ -144,13 +144,15 @@ fn is_linearizable(mut entries: Vec<Entry>) -> bool {
     let mut finish = |tester: &mut LinearizabilityTester<u8, Register>, among: u16| {
         for entry in entries.iter().filter(|entry| among & (1 << entry.op.0) != 0) {
             if let (Some(result), true) = (returned(entry), over.insert(entry.op)) {
-                tester.on_return(entry.op.0, result).expect("it was invoked");
+                tester.on_return(entry.op.0, result).expect("the operation was invoked");
             }
         }
     };
     for entry in &entries {
         finish(&mut tester, entry.after);
-        tester.on_invoke(entry.op.0, act(entry)).expect("once each");
+        tester
+            .on_invoke(entry.op.0, act(entry))
+            .expect("each operation is invoked once");
     }
     finish(&mut tester, u16::MAX);
     tester.is_consistent()
@@ -162,7 +164,7 @@ fn agree(world: &World, state: &State) -> bool {
 }
 
 #[test]
-fn stateright_judges_histories_alike() {
+fn history_checker_agrees_with_stateright() {
     let mut worlds: Vec<World> = ["W|RR", "W;R|W", "INM|INM", "DEL|INM"].map(world).into();
     worlds.extend(FLAWED.map(|(script, flaw)| {
         let mut flawed = world(script);
@@ -170,11 +172,11 @@ fn stateright_judges_histories_alike() {
         flawed
     }));
     for mut world in worlds {
-        world.claims = vec![Property::always("both judges agree", agree)];
+        world.claims = vec![Property::always("both checkers agree", agree)];
         let title = world.script.to_string();
-        let only_this = HasDiscoveries::AllOf(BTreeSet::from(["both judges agree"]));
+        let only_this = HasDiscoveries::AllOf(BTreeSet::from(["both checkers agree"]));
         let checker = world.checker().threads(1).finish_when(only_this).spawn_dfs().join();
-        assert!(checker.discovery("both judges agree").is_none(), "{title}");
+        assert!(checker.discovery("both checkers agree").is_none(), "{title}");
     }
 }
 
@@ -194,10 +196,10 @@ fn small_trials() -> Vec<(String, Size)> {
 }
 
 #[test]
-fn protocols_are_judged_alike_without_reductions() {
+fn workbench_verdicts_are_the_same_without_reductions() {
     let mut compared = 0;
     for (title, size) in small_trials() {
-        let Particulars::Bench(reduced) = size.particulars else {
+        let WorldConfig::Bench(reduced) = size.particulars else {
             continue;
         };
         let unreduced = Case {

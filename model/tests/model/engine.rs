@@ -1,25 +1,25 @@
-//! The two engines count the same states and say the same of them.
+//! Both search engines must count the same states and reach the same verdicts.
 
 use std::collections::BTreeSet;
 
 use stateright::{Model, Property};
 use trellis_model::claim::transcript::Scenario;
-use trellis_model::claim::{self, Effort, Mutant, Particulars, Size};
-use trellis_model::claim::{Report, Way};
-use trellis_model::program::is_right;
+use trellis_model::claim::{self, Effort, Mutant, Size, WorldConfig};
+use trellis_model::claim::{Counterexample, Report};
+use trellis_model::program::is_as_recorded;
 use trellis_model::search::check::{Engine, Search};
 use trellis_model::search::engine;
 
-/// Rows on one layout and on two, blocks, and protocols of the workbench.
+/// Covers rows under one and two layouts, blocks, and workbench protocols.
 const CLAIMS: [&str; 10] = ["C1", "C2", "C3", "C4", "C5", "C6", "C10", "abd", "chain", "trellis"];
-const MOST_STATES: usize = 40_000;
+const MAX_STATES: usize = 40_000;
 
 fn by_both(search: impl Fn(Search) -> Report, meant: Search) -> (Report, Report) {
     (search(meant), search(Engine::Own.of(meant)))
 }
 
 fn is_small(size: &Size) -> bool {
-    let few = size.unique.is_some_and(|unique| unique < MOST_STATES);
+    let few = size.unique.is_some_and(|unique| unique < MAX_STATES);
     size.effort == Effort::Small && size.search == Search::Exhaustive && few
 }
 
@@ -27,14 +27,17 @@ fn is_small(size: &Size) -> bool {
 fn both_engines_count_the_same_states_and_find_nothing() {
     let mut compared = BTreeSet::new();
     for name in CLAIMS {
-        let claim = claim::find(name).expect("a claim of that name");
+        let claim = claim::find(name).expect("the claim exists");
         for size in claim.sizes.iter().filter(|size| is_small(size)) {
             let title = format!("{name} {}", size.title());
             let (theirs, ours) = by_both(|search| size.search_as(search), size.search);
-            assert!(is_right(size, &theirs) && is_right(size, &ours), "{title}");
+            assert!(is_as_recorded(size, &theirs) && is_as_recorded(size, &ours), "{title}");
             assert!(theirs.complete && ours.complete, "{title}");
             assert_eq!((theirs.unique, theirs.met), (ours.unique, ours.met), "{title}");
-            assert!(ours.depth <= theirs.depth, "{title}: depth first goes no shorter ways");
+            assert!(
+                ours.depth <= theirs.depth,
+                "{title}: a depth-first search cannot be shallower"
+            );
             compared.insert(name);
         }
     }
@@ -42,8 +45,8 @@ fn both_engines_count_the_same_states_and_find_nothing() {
 }
 
 #[test]
-fn both_engines_go_equally_deep_nearest_first() {
-    let claim = claim::find("C6").expect("a claim of that name");
+fn both_engines_reach_the_same_depth_breadth_first() {
+    let claim = claim::find("C6").expect("the claim exists");
     let size = claim.sizes.iter().find(|size| is_small(size)).expect("a small size");
     let nearest = size.search_as(Search::Nearest(usize::MAX));
     let ours = size.search_as(Search::Plain(usize::MAX));
@@ -52,24 +55,24 @@ fn both_engines_go_equally_deep_nearest_first() {
 }
 
 fn mutant(claim: &str, name: &str) -> Mutant {
-    let claim = claim::find(claim).expect("a claim of that name");
+    let claim = claim::find(claim).expect("the claim exists");
     let mutant = claim.mutants.into_iter().find(|mutant| mutant.name == name);
-    mutant.expect("a mutant of that name")
+    mutant.expect("the mutant exists")
 }
 
 #[test]
-fn both_engines_find_a_mutant_by_a_way_that_replays() {
+fn both_engines_find_replayable_counterexamples() {
     for (claim, name) in [("C2", "no-write-back"), ("C6", "serves-older-lo")] {
         let mutant = mutant(claim, name);
-        let world = mutant.world().expect("it is one of rows");
+        let world = mutant.world().expect("the world is a world of rows");
         let (theirs, ours) = by_both(|search| mutant.search_as(search), mutant.size.search);
         let walked = [theirs, ours].map(|report| {
-            let failure = report.failure.expect("it is noticed");
-            let Way::Walked(trace) = failure.way else {
-                panic!("ways of rows can be walked")
+            let failure = report.failure.expect("the mutant is detected");
+            let Counterexample::Walked(trace) = failure.way else {
+                panic!("a counterexample in the world of rows has a trace")
             };
             let scenario = Scenario::of(claim, name, &world, trace);
-            let walk = scenario.replay().expect("it can be walked again");
+            let walk = scenario.replay().expect("the scenario replays");
             (failure.property, scenario.steps.len(), walk.verdict)
         });
         let [(property, longer, verdict), (same, shorter, again)] = walked;
@@ -79,28 +82,28 @@ fn both_engines_find_a_mutant_by_a_way_that_replays() {
 }
 
 #[test]
-fn both_engines_notice_a_broken_protocol_and_a_broken_world_of_blocks() {
-    let claim = claim::find("chain").expect("a claim of that name");
+fn both_engines_detect_workbench_and_block_mutants() {
+    let claim = claim::find("chain").expect("the claim exists");
     let broken = claim.mutants.iter().find(|mutant| is_bench(&mutant.size));
-    let broken = broken.expect("it has mutants");
+    let broken = broken.expect("the claim has mutants");
     for mutant in [broken, &mutant("C10", "upload-decides-alone")] {
         let (theirs, ours) = by_both(|search| mutant.search_as(search), mutant.size.search);
-        let [theirs, ours] = [theirs, ours].map(|report| report.failure.expect("it is noticed"));
+        let [theirs, ours] = [theirs, ours].map(|report| report.failure.expect("the mutant is detected"));
         assert_eq!(theirs.property, ours.property, "{}", mutant.name);
         let leads_somewhere = match ours.way {
-            Way::Bench(steps) => !steps.is_empty(),
-            Way::Blocks(way) => way.into_vec().len() > 1,
-            Way::Walked(_) | Way::Told(_) => false,
+            Counterexample::Bench(steps) => !steps.is_empty(),
+            Counterexample::Blocks(way) => way.into_vec().len() > 1,
+            Counterexample::Walked(_) | Counterexample::Told(_) => false,
         };
         assert!(leads_somewhere, "{}", mutant.name);
     }
 }
 
 fn is_bench(size: &Size) -> bool {
-    matches!(size.particulars, Particulars::Bench(_))
+    matches!(size.particulars, WorldConfig::Bench(_))
 }
 
-/// Two counters below a bound. Their hash may leave out the second.
+/// A model of two bounded counters, whose state hash can omit the second counter.
 #[derive(Clone)]
 struct Counters {
     bound: u8,
@@ -167,7 +170,7 @@ impl Model for Counters {
 }
 
 #[test]
-fn the_numbers_are_those_of_a_grid() {
+fn own_engine_reports_exact_counts_for_a_grid() {
     let grid = |bound, forbidden, hash| Counters { bound, forbidden, hash };
     let found = engine::search(&grid(4, None, Hashed::Whole), usize::MAX);
     assert_eq!((found.starts, found.unique, found.transitions), (2, 16, 24));
@@ -182,7 +185,7 @@ fn the_numbers_are_those_of_a_grid() {
     assert!(!engine::search(&grid(4, None, Hashed::Whole), 5).complete);
 
     let broken = engine::search(&grid(4, Some((1, 2)), Hashed::Whole), usize::MAX);
-    let violation = broken.violation.expect("it is forbidden");
+    let violation = broken.violation.expect("the forbidden state is reachable");
     assert_eq!((violation.property, violation.actions.len()), ("not forbidden", 3));
     let firsts = violation.actions.iter().filter(|action| **action == Count::First);
     assert_eq!((firsts.count(), broken.complete), (1, false));
@@ -191,9 +194,9 @@ fn the_numbers_are_those_of_a_grid() {
 #[test]
 fn no_two_states_of_rows_share_a_hash() {
     for name in ["C2", "C6"] {
-        let claim = claim::find(name).expect("a claim of that name");
+        let claim = claim::find(name).expect("the claim exists");
         let size = claim.sizes.iter().find(|size| is_small(size)).expect("a small size");
-        let found = engine::search(&size.world().expect("it is one of rows"), usize::MAX);
+        let found = engine::search(&size.world().expect("the world is a world of rows"), usize::MAX);
         assert_eq!((Some(found.unique), found.alike), (size.unique, 0), "{name}");
     }
 }

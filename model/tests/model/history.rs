@@ -1,4 +1,4 @@
-//! The judge of histories: what it accepts, and what it does not.
+//! Histories that the checker must accept or reject.
 
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::Kind;
@@ -23,14 +23,14 @@ fn found(op: u8, value: Option<u8>, after: u16) -> Entry {
 }
 
 #[test]
-fn a_read_may_not_miss_what_was_acknowledged() {
+fn read_must_not_miss_an_acknowledged_write() {
     let write = entry(0, Kind::Write, Outcome::Wrote, 0);
     assert!(holds(&[write.clone(), found(1, None, 0)], 1, WriteMode::Strict));
     assert!(!holds(&[write, found(1, None, 0b1)], 1, WriteMode::Strict));
 }
 
 #[test]
-fn new_then_old_is_wrong_but_where_a_write_may_act_twice() {
+fn old_value_reappears_only_if_a_write_may_apply_twice() {
     let first = Entry {
         outcome: Some(Outcome::Wrote),
         ..entry(0, Kind::Write, Outcome::Wrote, 0)
@@ -50,7 +50,7 @@ fn new_then_old_is_wrong_but_where_a_write_may_act_twice() {
 }
 
 #[test]
-fn of_two_creators_only_one_is_told_that_it_created() {
+fn only_one_of_two_creators_succeeds() {
     let create = |op| entry(op, Kind::Put(Condition::Absent), Outcome::Wrote, 0);
     assert!(!holds(&[create(0), create(1)], 1, WriteMode::Strict));
     let lost = entry(1, Kind::Put(Condition::Absent), Outcome::Refused(Some(OpIndex(0))), 0);
@@ -63,7 +63,7 @@ fn of_two_creators_only_one_is_told_that_it_created() {
 }
 
 #[test]
-fn nothing_is_acknowledged_in_a_bucket_that_is_gone() {
+fn no_write_is_acknowledged_in_a_deleted_bucket() {
     let dropped = entry(0, Kind::DropBucket, Outcome::Dropped, 0);
     let write = |after| entry(1, Kind::Write, Outcome::Wrote, after);
     assert!(!holds(&[dropped.clone(), write(0)], 1, WriteMode::Strict));
@@ -71,7 +71,7 @@ fn nothing_is_acknowledged_in_a_bucket_that_is_gone() {
 }
 
 #[test]
-fn what_is_unknown_may_happen_late_or_never() {
+fn write_with_unknown_outcome_may_take_effect_late() {
     let write = entry(0, Kind::Write, Outcome::Unknown, 0);
     let history = [
         write,

@@ -1,10 +1,11 @@
-//! The model itself: its engines, its reductions, what it says, and the program.
+//! Tests of the model checker itself: its engines, reductions, output and command line.
 
 mod causal;
 mod chain_family;
 mod crosscheck;
 mod engine;
 mod exceptions;
+mod formatting;
 mod history;
 mod mermaid;
 mod program;
@@ -14,7 +15,6 @@ mod strides;
 mod svg;
 mod sweep;
 mod versions;
-mod words;
 mod workbench;
 
 use std::fs;
@@ -27,18 +27,18 @@ use trellis_model::claim::transcript::Scenario;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn kept(name: &str) -> PathBuf {
+fn scenario_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name)
 }
 
 fn scenario(name: &str) -> Scenario {
-    let bytes = fs::read(kept(name)).expect("the scenario is kept");
-    serde_json::from_slice(&bytes).expect("it is a scenario")
+    let bytes = fs::read(scenario_path(name)).expect("the scenario file exists");
+    serde_json::from_slice(&bytes).expect("the file contains a scenario")
 }
 
 fn run(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_trellis-model"))
         .args(arguments)
         .output()
-        .expect("the program was built")
+        .expect("the binary starts")
 }

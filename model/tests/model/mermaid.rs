@@ -8,7 +8,7 @@ use trellis_model::claim::{self, Mutant};
 use trellis_model::worlds::rows::search::search;
 use trellis_model::worlds::rows::{Action, Fusion};
 
-use super::{kept, run, scenario};
+use super::{run, scenario, scenario_path};
 
 const SUSPECTS_BEGIN: &str = "sequenceDiagram
     title C12 suspects-read-again
@@ -35,22 +35,22 @@ const GATE_BEGIN: &str = "sequenceDiagram
 ";
 
 fn drawn(scenario: &Scenario) -> String {
-    scenario.replay().expect("it can be walked").diagram.to_string()
+    scenario.replay().expect("the scenario replays").diagram.to_string()
 }
 
-/// A line of a diagram behind its declarations: whom it names, by which arrow, and its text.
+/// Splits an event line of a diagram into its participants, its arrow and its text.
 fn parts(line: &str) -> (Vec<&str>, Option<&str>, &str) {
     let (head, text) = line.trim_start().split_once(": ").expect("every event has a text");
     if let Some(over) = head.strip_prefix("Note over ") {
         return (over.split(',').collect(), None, text);
     }
     let arrow = ["-->>", "->>", "--x"].into_iter().find(|arrow| head.contains(arrow));
-    let arrow = arrow.expect("what is no note is a message");
-    let (from, to) = head.split_once(arrow).expect("it was found");
+    let arrow = arrow.expect("every event is a note or a message");
+    let (from, to) = head.split_once(arrow).expect("the line contains the arrow");
     (vec![from, to], Some(arrow), text)
 }
 
-/// Every `#` and `;` belongs to an entity, and nothing else means something to Mermaid.
+/// Returns whether every `#` and `;` is part of an entity, and no other character is special to Mermaid.
 fn is_escaped(text: &str) -> bool {
     let mut pieces = text.split('#');
     let plain = |text: &str| !text.contains([';', '%', '$', '&', '<', '>', '"', '\\']);
@@ -61,7 +61,7 @@ fn is_escaped(text: &str) -> bool {
     pieces.next().is_some_and(plain) && pieces.all(is_entity)
 }
 
-/// Declares all whom it names and no others, and is escaped; returns the arrows in their order.
+/// Asserts that a diagram is escaped and declares exactly the participants that it uses. Returns its arrows in order.
 fn well_formed(diagram: &str) -> Vec<&str> {
     let mut lines = diagram.lines();
     assert_eq!(lines.next(), Some("sequenceDiagram"));
@@ -70,7 +70,7 @@ fn well_formed(diagram: &str) -> Vec<&str> {
     let (mut declared, mut named, mut arrows) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for line in lines {
         if let Some(participant) = line.strip_prefix("    participant ") {
-            let (id, name) = participant.split_once(" as ").expect("it has a name");
+            let (id, name) = participant.split_once(" as ").expect("the participant has a label");
             assert!(named.is_empty() && declared.insert(id) && is_escaped(name), "{line}");
             continue;
         }
@@ -92,7 +92,7 @@ fn steps(scenario: &Scenario, wanted: impl Fn(&Action) -> bool) -> usize {
 }
 
 #[test]
-fn kept_scenarios_are_drawn() {
+fn saved_scenarios_render_as_mermaid() {
     for (name, begin, end) in [
         (
             "suspects-read-again.json",
@@ -114,19 +114,19 @@ fn kept_scenarios_are_drawn() {
         );
         let arrows = well_formed(&diagram);
         let delivered = steps(&scenario, |step| matches!(step, Action::Deliver { .. }));
-        let unheard = steps(&scenario, |step| matches!(step, Action::Serve { .. }));
+        let lost = steps(&scenario, |step| matches!(step, Action::Serve { .. }));
         let late = steps(&scenario, |step| matches!(step, Action::Late { .. }));
-        assert_eq!(count(&arrows, "->>"), delivered + unheard + late, "{name}");
+        assert_eq!(count(&arrows, "->>"), delivered + lost + late, "{name}");
         assert_eq!(
             (count(&arrows, "-->>"), count(&arrows, "--x")),
-            (delivered, unheard),
+            (delivered, lost),
             "{name}"
         );
     }
 }
 
 #[test]
-fn notes_tell_of_views_and_of_what_clients_are_told() {
+fn notes_show_views_and_client_results() {
     let gate = drawn(&scenario("gate-settled.json"));
     for note in [
         "    Note over C: 4. C learns of the next layout\n    Note over C: C is in layouts 1..2\n",
@@ -139,29 +139,31 @@ fn notes_tell_of_views_and_of_what_clients_are_told() {
     assert!(back.contains("    underway->>C: 6. write #35;0's @100.1\n"), "{back}");
 }
 
-/// The way to a mutant's discovery, drawn.
+/// Returns the counterexample of a mutant, and its diagram.
 fn mutant(claim: &str, chosen: impl Fn(&Mutant) -> bool, fusion: Fusion) -> (Scenario, String) {
-    let claim = claim::find(claim).expect("a claim of that name");
+    let claim = claim::find(claim).expect("the claim exists");
     let mutant = claim
         .mutants
         .iter()
         .find(|mutant| chosen(mutant))
-        .expect("there is one");
-    let mut world = mutant.world().expect("it is one of rows");
+        .expect("the claim or mutant exists");
+    let mut world = mutant.world().expect("the world is a world of rows");
     world.fusion = fusion;
-    let failure = search(&world, mutant.size.search).failure.expect("it is noticed");
-    let trace = failure.way.expect("ways of rows can be walked");
+    let failure = search(&world, mutant.size.search)
+        .failure
+        .expect("the mutant is detected");
+    let trace = failure.way.expect("a counterexample in the world of rows has a trace");
     let scenario = Scenario::of(claim.name, mutant.name, &world, trace);
     let diagram = scenario
         .replay_in(&world)
-        .expect("it can be walked")
+        .expect("the scenario replays")
         .diagram
         .to_string();
     (scenario, diagram)
 }
 
 #[test]
-fn crashes_are_noted() {
+fn each_crash_has_a_note() {
     let crashes = |action: &Action| matches!(action, Action::Crash { .. });
     let (scenario, diagram) = mutant("durable", |_| true, Fusion::Fused);
     well_formed(&diagram);
@@ -171,31 +173,31 @@ fn crashes_are_noted() {
 }
 
 #[test]
-fn answers_that_are_heard_later_are_drawn_then() {
+fn delayed_replies_are_drawn_when_they_arrive() {
     let (scenario, diagram) = mutant("C2", |mutant| mutant.name == "no-write-back", Fusion::Apart);
     let arrows = well_formed(&diagram);
-    let heard = steps(&scenario, |step| matches!(step, Action::Hear { .. }));
+    let received = steps(&scenario, |step| matches!(step, Action::Hear { .. }));
     let served = steps(&scenario, |step| matches!(step, Action::Serve { .. }));
     let late = steps(&scenario, |step| matches!(step, Action::Late { .. }));
-    assert!(0 < heard && heard <= served);
+    assert!(0 < received && received <= served);
     assert_eq!(
         (count(&arrows, "->>"), count(&arrows, "-->>")),
-        (served + late, heard),
+        (served + late, received),
         "{diagram}"
     );
 }
 
 #[test]
-fn the_program_draws_a_scenario_and_no_traces() {
-    let folder = std::env::temp_dir().join(format!("trellis-model-mermaid-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    let file = folder.join("gate.mmd");
+fn mermaid_option_accepts_a_scenario_and_rejects_traces() {
+    let directory = std::env::temp_dir().join(format!("trellis-model-mermaid-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    let file = directory.join("gate.mmd");
     let path = file.to_str().unwrap();
-    let kept = kept("gate-settled.json");
-    let replayed = run(&["replay", kept.to_str().unwrap(), "--mermaid", path]);
+    let scenario_path = scenario_path("gate-settled.json");
+    let replayed = run(&["replay", scenario_path.to_str().unwrap(), "--mermaid", path]);
     let written = fs::read_to_string(&file).unwrap();
-    let traces = run(&["replay", folder.to_str().unwrap(), "--mermaid", path]);
-    fs::remove_dir_all(&folder).unwrap();
+    let traces = run(&["replay", directory.to_str().unwrap(), "--mermaid", path]);
+    fs::remove_dir_all(&directory).unwrap();
     assert!(replayed.status.success() && !traces.status.success());
     assert!(String::from_utf8_lossy(&replayed.stdout).ends_with(&format!("drawn as {path}\n")));
     assert_eq!(written, drawn(&scenario("gate-settled.json")));

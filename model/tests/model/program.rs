@@ -1,4 +1,4 @@
-//! The program, and the scenarios that were saved with it.
+//! The `trellis-model` binary, and the saved scenarios.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{fs, thread};
 
-use trellis_model::claim::Way;
+use trellis_model::claim::Counterexample;
 use trellis_model::claim::transcript::{ReplayError, for_nodes};
 use trellis_model::claim::{self, Claim};
 use trellis_model::program;
@@ -30,7 +30,7 @@ fn a_claim_is_checked_and_listed() {
 }
 
 #[test]
-fn what_a_protocol_is_known_not_to_keep_is_shown() {
+fn known_violation_is_printed_and_passes() {
     let checked = run(&["check", "quorums", "--size", "reads follow reads"]);
     assert!(checked.status.success());
     let text = String::from_utf8_lossy(&checked.stdout);
@@ -43,14 +43,14 @@ fn what_a_protocol_is_known_not_to_keep_is_shown() {
 }
 
 #[test]
-fn a_failure_is_told_by_a_short_way_however_it_was_found() {
-    let mut claim = claim::find("quorums").expect("a claim of that name");
+fn depth_first_failure_is_printed_with_a_short_counterexample() {
+    let mut claim = claim::find("quorums").expect("the claim exists");
     claim.sizes.retain(|size| size.verdict() == trial::Verdict::Broken);
     claim.sizes.truncate(1);
     let steps = |claim: &Claim| {
         let mut out = Vec::new();
         program::check(&mut out, claim, |_| true, Engine::Stateright, None).unwrap();
-        let text = String::from_utf8(out).expect("it is text");
+        let text = String::from_utf8(out).expect("the output is UTF-8");
         let numbered = text.lines().filter_map(|line| line.split_once(". "));
         numbered
             .filter(|(number, _)| number.trim().parse::<u8>().is_ok())
@@ -58,8 +58,11 @@ fn a_failure_is_told_by_a_short_way_however_it_was_found() {
     };
     let shortest = steps(&claim);
     claim.sizes[0].search = Search::Exhaustive;
-    let failure = claim.sizes[0].search().failure.expect("it is known to fail");
-    assert!(matches!(failure.way, Way::Bench(way) if way.len() > shortest));
+    let failure = claim.sizes[0]
+        .search()
+        .failure
+        .expect("the size is known to be violated");
+    assert!(matches!(failure.way, Counterexample::Bench(way) if way.len() > shortest));
     assert_eq!(steps(&claim), shortest);
 }
 
@@ -78,7 +81,7 @@ fn a_mutant_is_caught_saved_and_replayed() {
 }
 
 #[test]
-fn a_way_through_blocks_is_saved_told_and_drawn() {
+fn block_counterexample_is_saved_replayed_and_drawn() {
     let file = std::env::temp_dir().join(format!("trellis-model-blocks-{}.json", std::process::id()));
     let (name, drawing) = (file.to_str().unwrap(), file.with_extension("svg"));
     let caught = run(&["mutants", "data-before-reference", "--save", name]);
@@ -100,17 +103,17 @@ fn a_way_through_blocks_is_saved_told_and_drawn() {
 }
 
 #[test]
-fn a_way_through_any_protocol_of_the_workbench_is_saved_told_and_drawn() {
-    let folder = std::env::temp_dir().join(format!("trellis-model-bench-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    let file = |name: &str| folder.join(name).to_str().unwrap().to_owned();
+fn workbench_counterexample_is_saved_replayed_and_drawn() {
+    let directory = std::env::temp_dir().join(format!("trellis-model-bench-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    let file = |name: &str| directory.join(name).to_str().unwrap().to_owned();
     let (way, svg, mermaid) = (file("way.json"), file("way.svg"), file("way.mmd"));
     let caught = run(&["mutants", "chain-head-answers", "--save", &way]);
     let replayed = run(&["replay", &way, "--svg", &svg, "--mermaid", &mermaid]);
     let [svg, mermaid] = [svg, mermaid].map(|drawn| fs::read_to_string(drawn).unwrap_or_default());
     let checked = run(&["check", "quorums", "--size", "reads follow reads", "--save", &way]);
     let again = run(&["replay", &way]);
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&directory).unwrap();
     assert!(caught.status.success() && replayed.status.success());
     let text = String::from_utf8_lossy(&replayed.stdout);
     for wanted in [
@@ -134,7 +137,7 @@ fn a_way_through_any_protocol_of_the_workbench_is_saved_told_and_drawn() {
 }
 
 #[test]
-fn nodes_are_given_no_scenario_of_the_workbench() {
+fn workbench_scenario_is_rejected_for_nodes() {
     let empty = |claim: &str, world: &str| {
         let saved = format!("{{\"claim\": \"{claim}\", \"world\": \"{world}\", \"start\": 0, \"steps\": []}}");
         for_nodes(saved.as_bytes())
@@ -149,8 +152,8 @@ fn nodes_are_given_no_scenario_of_the_workbench() {
 }
 
 #[test]
-fn what_is_mistyped_fails() {
-    for (arguments, said) in [
+fn invalid_arguments_fail_with_a_message() {
+    for (arguments, expected) in [
         (&["check", "all", "--size", "typo"][..], "`small`, `large`"),
         (&["check", "typo"], "expected one of C1, C2"),
         (&["mutants", "typo"], "no-write-back"),
@@ -160,12 +163,15 @@ fn what_is_mistyped_fails() {
     ] {
         let output = run(arguments);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && text.contains(said), "{arguments:?}: {text}");
+        assert!(
+            !output.status.success() && text.contains(expected),
+            "{arguments:?}: {text}"
+        );
     }
 }
 
 #[test]
-fn an_object_that_only_a_suspect_shows_is_not_lost_with_its_bucket() {
+fn bucket_deletion_loses_an_object_only_if_suspects_are_read_again() {
     let walk = scenario("suspects-read-again.json").replay().unwrap();
     assert_eq!(walk.verdict, Verdict::NotLinearizable);
     let mut sound = scenario("suspects-read-again.json");
@@ -184,10 +190,11 @@ fn a_gate_that_a_new_owner_settles_cannot_be_opened_again() {
     assert!(matches!(sound.replay(), Err(ReplayError::Impossible(_))));
 }
 
-/// A layout was elected because an older one is retired, and the only node that knew forgets it with a crash. Who comes back
-/// is without rows then, in the oldest layout that anybody takes for active; the layout between the two has them.
+/// A layout is elected because an older one is retired, and the only node that knew of the retirement loses that
+/// knowledge in a crash. The rejoining node then has no rows, although it is in the oldest layout that any node
+/// considers active. The layout between the two has the rows.
 #[test]
-fn a_layout_may_rest_on_what_a_crashed_node_knew() {
+fn retirement_lost_in_a_crash_leaves_results_valid() {
     let walk = scenario("forgotten-retirement.json").replay().unwrap();
     assert_eq!(walk.verdict, Verdict::AnswersRight);
     assert!(
@@ -198,7 +205,7 @@ fn a_layout_may_rest_on_what_a_crashed_node_knew() {
 }
 
 #[test]
-fn what_is_forgotten_too_early_comes_back() {
+fn purge_scenarios_are_violations_only_with_their_flaws() {
     for (name, size) in [
         ("forgets-while-pulling.json", "W;DEL;R (A, then A again)"),
         (
@@ -223,7 +230,7 @@ fn what_is_forgotten_too_early_comes_back() {
 }
 
 #[test]
-fn what_cannot_happen_is_not_replayed() {
+fn impossible_step_fails_the_replay() {
     let mut forged = scenario("suspects-read-again.json");
     forged.steps.insert(0, Action::Crash { column: 2 });
     assert_eq!(
@@ -233,38 +240,42 @@ fn what_cannot_happen_is_not_replayed() {
 }
 
 #[test]
-fn a_folder_is_replayed_as_traces() {
-    let folder = std::env::temp_dir().join(format!("trellis-model-traces-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    let nothing = run(&["replay", folder.to_str().unwrap()]);
-    fs::write(folder.join("0-1.trace"), "no trace").unwrap();
-    let other = run(&["replay", folder.to_str().unwrap()]);
-    fs::remove_dir_all(&folder).unwrap();
+fn directory_is_replayed_as_traces() {
+    let directory = std::env::temp_dir().join(format!("trellis-model-traces-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    let nothing = run(&["replay", directory.to_str().unwrap()]);
+    fs::write(directory.join("0-1.trace"), "no trace").unwrap();
+    let other = run(&["replay", directory.to_str().unwrap()]);
+    fs::remove_dir_all(&directory).unwrap();
     assert!(!nothing.status.success() && !other.status.success());
     assert!(String::from_utf8_lossy(&nothing.stdout).contains("nothing to check"));
     assert!(String::from_utf8_lossy(&other.stdout).contains("0-1.trace, record 0"));
 }
 
 #[test]
-fn the_page_of_comparisons_says_what_the_program_prints() {
+fn comparison_page_matches_the_output_of_compare() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/protocol-comparison.md");
-    let page = fs::read_to_string(file).expect("there is a page");
-    let (_, rest) = page.split_once("<!-- compare -->\n").expect("it has a beginning");
-    let (tables, _) = rest.split_once("<!-- /compare -->\n").expect("it has an end");
+    let page = fs::read_to_string(file).expect("the documentation page exists");
+    let (_, rest) = page
+        .split_once("<!-- compare -->\n")
+        .expect("the page has the opening marker");
+    let (tables, _) = rest
+        .split_once("<!-- /compare -->\n")
+        .expect("the page has the closing marker");
     let compared = run(&["compare"]);
     assert!(compared.status.success());
     let printed = String::from_utf8_lossy(&compared.stdout);
-    for (on_page, said) in tables.trim().lines().zip(printed.trim().lines()) {
-        assert_eq!(on_page, said, "put what `cargo model compare` prints between the marks");
+    for (on_page, line) in tables.trim().lines().zip(printed.trim().lines()) {
+        assert_eq!(on_page, line, "put what `cargo model compare` prints between the marks");
     }
     assert_eq!(tables.trim().lines().count(), printed.trim().lines().count());
 }
 
 #[test]
-fn the_zones_on_the_page_of_comparisons_are_read() {
+fn compare_accepts_the_documented_zones_example() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/protocol-comparison.md");
-    let page = fs::read_to_string(file).expect("there is a page");
-    let (_, rest) = page.split_once("```json\n").expect("it has an example");
+    let page = fs::read_to_string(file).expect("the documentation page exists");
+    let (_, rest) = page.split_once("```json\n").expect("the page has a JSON example");
     let (zones, _) = rest.split_once("```").expect("the example ends");
     let file = std::env::temp_dir().join(format!("trellis-model-zones-{}.json", std::process::id()));
     fs::write(&file, zones).unwrap();
@@ -274,7 +285,7 @@ fn the_zones_on_the_page_of_comparisons_are_read() {
     let printed = String::from_utf8_lossy(&compared.stdout);
     for wanted in [
         "| protocol | write from Frankfurt | from Dublin | from Ohio | from Lima | read from Frankfurt |",
-        // Client, Dublin, Frankfurt, Ohio, client; and for a read to Ohio and back.
+        // A write passes through Dublin, Frankfurt and Ohio, and a read goes to Ohio. Both return to the client.
         "| chain | 118.0 | 99.3 | 99.3 | 195.0 | 98.0 | 80.0 | 0.6 | 106.0 |",
         "Nodes: 0 in Dublin, 1 in Frankfurt, 2 in Ohio.",
     ] {
@@ -282,15 +293,20 @@ fn the_zones_on_the_page_of_comparisons_are_read() {
     }
 }
 
-/// The explorer, which ends with this value.
+/// An explorer process, which is killed on drop.
 struct Explorer(Child, SocketAddr);
 
 impl Explorer {
-    /// Somebody else may take the port before the program does: then it ends, and another one is tried.
+    /// Starts an explorer. If another process takes the port first, the explorer exits and a different port is tried.
     fn start(claim: &str) -> Self {
         let listens = |explorer: &mut Self| {
-            while explorer.ask("/").is_err() {
-                if explorer.0.try_wait().expect("it is ours").is_some() {
+            while explorer.get("/").is_err() {
+                if explorer
+                    .0
+                    .try_wait()
+                    .expect("the child process can be polled")
+                    .is_some()
+                {
                     return false;
                 }
                 thread::sleep(Duration::from_millis(10));
@@ -300,46 +316,46 @@ impl Explorer {
         let mut started = (0..10).map(|_| Explorer::try_start(claim));
         started
             .find_map(|mut explorer| listens(&mut explorer).then_some(explorer))
-            .expect("it listens")
+            .expect("the explorer listens")
     }
 
     fn try_start(claim: &str) -> Self {
         let free = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
-        let address = free.local_addr().expect("it has a number");
+        let address = free.local_addr().expect("the listener has an address");
         drop(free);
         let mut program = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
         program.args(["explore", claim, "--address", &address.to_string()]);
         Explorer(
-            program.stdout(Stdio::null()).spawn().expect("the program was built"),
+            program.stdout(Stdio::null()).spawn().expect("the binary starts"),
             address,
         )
     }
 
-    fn ask(&self, path: &str) -> io::Result<String> {
+    fn get(&self, path: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.1)?;
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
         )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 }
 
 impl Drop for Explorer {
     fn drop(&mut self) {
-        // A process that has ended by itself is no fault here.
+        // It is not an error if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
 #[test]
-fn a_browser_is_shown_pictures_of_rows_and_of_the_workbench() {
-    let rows = Explorer::start("C1").ask("/.states/").unwrap();
+fn explorer_serves_diagrams_for_rows_and_workbench() {
+    let rows = Explorer::start("C1").get("/.states/").unwrap();
     assert!(rows.contains("200 OK") && rows.contains("<svg"), "{rows}");
-    let chain = Explorer::start("chain").ask("/.states/0").unwrap();
+    let chain = Explorer::start("chain").get("/.states/0").unwrap();
     for wanted in ["<svg", "#0: queued", "#0 starts to write: ask write by #0"] {
         assert!(chain.contains(wanted), "no {wanted} in {chain}");
     }

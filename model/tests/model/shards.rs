@@ -7,7 +7,7 @@ const SHARD_CLAIMS: [&str; 4] = ["S1", "S2", "S3", "S4"];
 const LOCAL_READ_CLAIMS: [&str; 5] = ["L1", "L2", "L3", "L4", "A2"];
 
 fn find(name: &str) -> Claim {
-    claim::find(name).expect("a claim of that name")
+    claim::find(name).expect("the claim exists")
 }
 
 /// After a change to the protocol or the walks, `cargo model mutants NAME` prints the new seed.

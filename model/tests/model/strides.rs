@@ -1,4 +1,4 @@
-//! A search in strides meets all rows and outcomes that one of single steps meets, and notices the same flaws.
+//! A search in strides must reach the same rows and outcomes as a search in single steps, and detect the same flaws.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,24 +14,30 @@ use trellis_model::worlds::rows::{Progress, State, World, oldest_needed};
 use trellis_model::worlds::rules::without;
 use trellis_spec::flaw::Flaw;
 
-/// The world of a size, with other clients.
+/// Returns the world of a size, with a different script.
 fn world(claim: &str, about: &str, script: &str) -> World {
-    let claim = claim::find(claim).expect("a claim of that name");
+    let claim = claim::find(claim).expect("the claim exists");
     let size = claim.sizes.iter().find(|size| size.about == about);
     let mut world = size.and_then(Size::world).expect("a size of rows");
     world.script = Script::parse(script).expect("a script");
     world
 }
 
-/// What invariants and clients see of a state: rows, who is synced or gone, the oldest layout that is needed, and outcomes.
+/// Hashes the part of a state that invariants and clients observe: the rows, which nodes have synced or dropped the
+/// partition, the oldest required layout, and the outcomes.
 fn seen(state: &State) -> u64 {
     let rows = |column: &Arc<_>| shown(column);
     let columns: Vec<_> = state.columns.iter().map(rows).collect();
-    let told = state.ops.iter().map(|op| match &op.progress {
+    let outcomes = state.ops.iter().map(|op| match &op.progress {
         Progress::Told { outcome, .. } => Some(outcome),
         Progress::Waiting | Progress::Running(_) => None,
     });
-    hash(&(columns, told.collect::<Vec<_>>(), &state.ghost, oldest_needed(state)))
+    hash(&(
+        columns,
+        outcomes.collect::<Vec<_>>(),
+        &state.ghost,
+        oldest_needed(state),
+    ))
 }
 
 fn shown(column: &trellis_model::worlds::rows::Column) -> u64 {
@@ -44,7 +50,7 @@ fn hash(value: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// What is seen of all states, and how many there are.
+/// Returns the observations of all reachable states, and the number of states.
 fn reached(world: &World, next: impl Fn(&State) -> Vec<State>) -> (HashSet<u64>, usize) {
     let (mut met, mut all) = (HashSet::new(), HashSet::new());
     let mut waiting: VecDeque<State> = world.init_states().into();
@@ -77,7 +83,7 @@ fn strides(world: &World) -> (HashSet<u64>, usize) {
 }
 
 #[test]
-fn strides_leave_out_nothing_that_is_seen() {
+fn strides_reach_every_observable_state() {
     let sizes = [
         ("A, then B", "W;R"),
         ("A, then B", "W|R"),
@@ -91,7 +97,7 @@ fn strides_leave_out_nothing_that_is_seen() {
         assert!(all.is_subset(&seen), "{script} {about}");
         assert!(few < every, "{script} {about}: {few} states, not {every}");
     };
-    // The largest take most of the time.
+    // Run the sizes in parallel, because the largest ones take most of the time.
     thread::scope(|scope| {
         for size in sizes {
             scope.spawn(move || compare(size));
@@ -99,7 +105,7 @@ fn strides_leave_out_nothing_that_is_seen() {
     });
 }
 
-/// The flaws of layouts.
+/// The flaws in the layout protocol.
 const FLAWS: [Flaw; 17] = [
     Flaw::NoViewOnRequests,
     Flaw::ServesOlderHi,
@@ -121,8 +127,8 @@ const FLAWS: [Flaw; 17] = [
 ];
 
 #[test]
-fn strides_notice_the_same_flaws() {
-    let mut noticed = 0;
+fn strides_detect_the_same_flaws_as_single_steps() {
+    let mut detected = 0;
     for flaw in FLAWS {
         let mut flawed = world("C6", "A, then B", "W|R");
         flawed.protocol = without(flaw);
@@ -133,7 +139,7 @@ fn strides_notice_the_same_flaws() {
             "without guard {}",
             flaw as u16
         );
-        noticed += usize::from(by_steps.is_some());
+        detected += usize::from(by_steps.is_some());
     }
-    assert!(noticed > 5, "only {noticed}");
+    assert!(detected > 5, "only {detected}");
 }

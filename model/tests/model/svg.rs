@@ -1,4 +1,4 @@
-//! Scenarios, and the states of the explorer, as pictures.
+//! SVG images of scenarios and of the explorer's states.
 
 use std::fs;
 use std::process::Command;
@@ -8,13 +8,13 @@ use trellis_model::claim;
 use trellis_model::story::svg::Picture;
 use trellis_model::worlds::rows::search::search;
 
-use super::{kept, scenario};
+use super::{scenario, scenario_path};
 
 fn drawn(name: &str) -> String {
-    Picture::of(&scenario(name).replay().expect("it can be walked")).to_string()
+    Picture::of(&scenario(name).replay().expect("the scenario replays")).to_string()
 }
 
-/// Every tag is closed by its own, and texts hold nothing that would open one.
+/// Asserts that all tags are balanced, and that text contains no unescaped angle brackets.
 fn assert_well_formed(svg: &str) {
     let mut open = Vec::new();
     for tag in svg.split('<').skip(1) {
@@ -31,7 +31,7 @@ fn assert_well_formed(svg: &str) {
 }
 
 #[test]
-fn kept_scenarios_are_drawn_with_their_last_state() {
+fn saved_scenarios_render_with_their_final_state() {
     for (name, arrow, state) in [
         ("suspects-read-again.json", "class=\"ask\"", "no order of effects"),
         ("gate-settled.json", "class=\"lost\"", "layouts 1..2, synced for"),
@@ -48,25 +48,27 @@ fn kept_scenarios_are_drawn_with_their_last_state() {
 }
 
 #[test]
-fn the_explorer_draws_the_way_to_each_state() {
-    let claim = claim::find("C2").expect("there is one");
-    let mutant = claim.mutants.first().expect("it has one");
-    let world = mutant.world().expect("it is one of rows").unsorted();
-    let failure = search(&world, mutant.size.search).failure.expect("it is noticed");
-    let trace = failure.way.expect("ways of rows can be walked");
-    let svg = world.as_svg(trace).expect("it can be drawn");
+fn explorer_draws_the_path_to_a_state() {
+    let claim = claim::find("C2").expect("the claim or mutant exists");
+    let mutant = claim.mutants.first().expect("the claim has a mutant");
+    let world = mutant.world().expect("the world is a world of rows").unsorted();
+    let failure = search(&world, mutant.size.search)
+        .failure
+        .expect("the mutant is detected");
+    let trace = failure.way.expect("a counterexample in the world of rows has a trace");
+    let svg = world.as_svg(trace).expect("the trace can be drawn");
     assert_well_formed(&svg);
     assert!(svg.contains(">node<") && svg.contains("returns:"), "{svg}");
 }
 
 #[test]
-fn the_program_writes_a_picture() {
+fn svg_option_writes_the_image() {
     let file = std::env::temp_dir().join(format!("trellis-svg-{}.svg", std::process::id()));
-    let scenario = kept("gate-settled.json");
+    let scenario = scenario_path("gate-settled.json");
     let mut program = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
     let output = program.arg("replay").arg(&scenario).arg("--svg").arg(&file).output();
-    assert!(output.expect("the program was built").status.success());
-    let svg = fs::read_to_string(&file).expect("it was written");
-    fs::remove_file(&file).expect("it is ours");
+    assert!(output.expect("the binary starts").status.success());
+    let svg = fs::read_to_string(&file).expect("the image was written");
+    fs::remove_file(&file).expect("the image can be removed");
     assert_eq!(svg, drawn("gate-settled.json"));
 }

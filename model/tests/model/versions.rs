@@ -1,18 +1,18 @@
 //! The world of versioned keys: its recorded seeds, and whether its searches are meaningful.
 
-use trellis_model::claim::{self, Claim, Effort, Particulars};
+use trellis_model::claim::{self, Claim, Effort, WorldConfig};
 use trellis_model::search::check::Search;
 use trellis_model::workbench::trial::Verdict;
 
 fn claims() -> [Claim; 6] {
-    ["V1", "V2", "V3", "V4", "V5", "V7"].map(|name| claim::find(name).expect("a claim of that name"))
+    ["V1", "V2", "V3", "V4", "V5", "V7"].map(|name| claim::find(name).expect("the claim exists"))
 }
 
 /// After a change to the protocol or the walks, `cargo model mutants NAME` prints the new seed.
 #[test]
 fn each_mutant_fails_on_its_recorded_seed_and_only_because_of_its_flaw() {
     for mutant in claims().iter().flat_map(|claim| &claim.mutants) {
-        let (Search::Biased { seed, .. }, Particulars::Versions(setup)) = (mutant.size.search, mutant.size.particulars)
+        let (Search::Biased { seed, .. }, WorldConfig::Versions(setup)) = (mutant.size.search, mutant.size.particulars)
         else {
             panic!("{} has no recorded seed", mutant.name);
         };

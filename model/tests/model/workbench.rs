@@ -1,8 +1,8 @@
-//! The workbench: what guarantees accept, how states are told, and what protocols cost.
+//! The workbench: the histories that each guarantee accepts, the formatting of states, and the costs of protocols.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_model::claim::{self, Particulars, Size};
+use trellis_model::claim::{self, Size, WorldConfig};
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::Script;
 use trellis_model::operations::value::{Key, OpIndex};
@@ -18,11 +18,12 @@ use trellis_model::workbench::trial::{Case, Reductions, Trial};
 use trellis_model::workbench::{Protocol, State};
 use trellis_model::worlds::rows::Table;
 
-/// A history of `script` in which each operation began after those of the mask and was told this.
-fn kept(guarantee: Guarantee, script: &str, told: &[(u16, Outcome)]) -> bool {
-    let script = Script::parse(script).expect("it is well formed");
-    let mut state = State::<Quorum>::new(1, 1, told.len());
-    for (progress, (after, outcome)) in state.ops.iter_mut().zip(told) {
+/// Whether a history satisfies a guarantee. `history` has, for each operation of `script`, a bit mask of the operations
+/// that completed before it started, and its outcome.
+fn satisfies(guarantee: Guarantee, script: &str, history: &[(u16, Outcome)]) -> bool {
+    let script = Script::parse(script).expect("the script is valid");
+    let mut state = State::<Quorum>::new(1, 1, history.len());
+    for (progress, (after, outcome)) in state.ops.iter_mut().zip(history) {
         let outcome = outcome.clone();
         *progress = Progress::Told { outcome, after: *after };
     }
@@ -34,35 +35,37 @@ fn found(op: impl Into<Option<u8>>) -> Outcome {
 }
 
 #[test]
-fn guarantees_differ_in_what_counts() {
+fn guarantees_differ_in_the_orderings_that_they_respect() {
     let missed = [(0, Outcome::Wrote), (0b1, found(None))];
-    let back = [(0, Outcome::Wrote), (0, found(0)), (0b10, found(None))];
-    let judged = |script, told: &[_]| {
+    let regressed = [(0, Outcome::Wrote), (0, found(0)), (0b10, found(None))];
+    let verdicts = |script, history: &[_]| {
         use Guarantee::{Linearizable, MonotonicReads, ReadAfterWrite, Sequential};
-        [Linearizable, ReadAfterWrite, MonotonicReads, Sequential].map(|guarantee| kept(guarantee, script, told))
+        [Linearizable, ReadAfterWrite, MonotonicReads, Sequential]
+            .map(|guarantee| satisfies(guarantee, script, history))
     };
-    assert_eq!(judged("W|R", &missed), [false, false, true, true]);
-    assert_eq!(judged("W;R", &missed), [false, false, true, false]);
-    assert_eq!(judged("W|R|R", &back), [false, true, false, true]);
-    assert_eq!(judged("W|RR", &back), [false, true, false, false]);
+    assert_eq!(verdicts("W|R", &missed), [false, false, true, true]);
+    assert_eq!(verdicts("W;R", &missed), [false, false, true, false]);
+    assert_eq!(verdicts("W|R|R", &regressed), [false, true, false, true]);
+    assert_eq!(verdicts("W|RR", &regressed), [false, true, false, false]);
 }
 
 #[test]
-fn what_nobody_wrote_keeps_no_guarantee() {
+fn read_of_an_unwritten_value_violates_every_guarantee() {
     let forged = [(0, found(3))];
     for guarantee in [
         Guarantee::Sequential,
         Guarantee::MonotonicReads,
         Guarantee::ReadAfterWrite,
     ] {
-        assert!(!kept(guarantee, "R", &forged));
+        assert!(!satisfies(guarantee, "R", &forged));
     }
 }
 
-/// Answers to clients are on their way as well where nothing is reduced, and can be seen.
+/// Samples the states of a size. The reductions are disabled, so that responses to clients appear as messages in
+/// flight.
 fn tables(size: &Size) -> Vec<Table> {
-    let Particulars::Bench(trial) = size.particulars else {
-        panic!("{} is about a protocol", size.title())
+    let WorldConfig::Bench(trial) = size.particulars else {
+        panic!("{} is not a workbench size", size.title())
     };
     let reductions = Reductions::None;
     trial.subject.tables(&Case {
@@ -73,8 +76,8 @@ fn tables(size: &Size) -> Vec<Table> {
 }
 
 #[test]
-fn every_protocol_is_shown_in_words() {
-    let is_bench = |size: &Size| matches!(size.particulars, Particulars::Bench(_));
+fn states_of_every_protocol_are_shown_without_rust_syntax() {
+    let is_bench = |size: &Size| matches!(size.particulars, WorldConfig::Bench(_));
     for claim in claim::all()
         .into_iter()
         .filter(|claim| claim.sizes.iter().all(is_bench))
@@ -82,7 +85,7 @@ fn every_protocol_is_shown_in_words() {
         let tables = claim.sizes.iter().flat_map(tables);
         let text = Vec::from_iter(tables.map(|table| table.to_string())).join("\n");
         for wanted in [" to #0: ", "#0: in progress", "#0: done"] {
-            assert!(text.contains(wanted), "{}: nowhere {wanted}", claim.name);
+            assert!(text.contains(wanted), "{}: no table contains {wanted}", claim.name);
         }
         for line in text.lines() {
             let code = ["{", "}", "::", "Some(", "None"]
@@ -119,8 +122,8 @@ enum Message {
 const FIRST: Version = Version { number: 1, by: Some(7) };
 
 #[test]
-fn values_are_said_in_words() {
-    for (message, said) in [
+fn debug_output_is_converted_to_readable_text() {
+    for (message, expected) in [
         (Message::TakeOver, "take over"),
         (Message::Store(FIRST), "store number 1, by 7"),
         (Message::Promise(3, None), "promise 3, nothing"),
@@ -129,7 +132,7 @@ fn values_are_said_in_words() {
         (Message::Members(BTreeSet::from([0, 2])), "members 0, 2"),
         (Message::Ends { at: 4 }, "ends at 4"),
     ] {
-        assert_eq!(words(&message), said);
+        assert_eq!(words(&message), expected);
     }
     assert_eq!([words(&()), words(&FIRST)], ["", "number 1, by 7"]);
     let by_key = BTreeMap::from([(Key(0), FIRST), (Key(1), FIRST)]);
@@ -137,10 +140,10 @@ fn values_are_said_in_words() {
 }
 
 #[test]
-fn fields_are_shown_where_they_are_not_as_at_first() {
-    let kept = |node: &Node| fields(node).into_iter().map(|(_, cell)| cell).collect::<Vec<_>>();
+fn fields_are_shown_only_if_they_differ_from_the_default() {
+    let cells = |node: &Node| fields(node).into_iter().map(|(_, cell)| cell).collect::<Vec<_>>();
     let mut node = Node::default();
-    assert_eq!(kept(&node), [""; 4]);
+    assert_eq!(cells(&node), [""; 4]);
     node.version = FIRST;
     node.is_new = true;
     node.backed_up = BTreeMap::from([(1, true), (2, false)]);
@@ -148,7 +151,7 @@ fn fields_are_shown_where_they_are_not_as_at_first() {
     let names: Vec<String> = fields(&node).into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["version", "is new", "backed up", "waits"]);
     assert_eq!(
-        kept(&node),
+        cells(&node),
         [
             "number 1, by 7",
             "yes",
@@ -163,7 +166,7 @@ fn sheet<P: Protocol>(protocol: &P) -> Sheet {
 }
 
 #[test]
-fn a_chain_costs_what_its_links_say() {
+fn chain_latency_is_the_sum_of_its_link_delays() {
     let sheet = sheet(&CHAIN);
     // Client, head, middle, tail, client; and two acknowledgements back.
     assert_eq!((sheet.write.round_trips(), sheet.write.alike.messages), (2.0, 6));
@@ -177,7 +180,7 @@ fn a_chain_costs_what_its_links_say() {
 }
 
 #[test]
-fn a_majority_waits_for_the_nearer_of_two_others() {
+fn majority_quorum_waits_for_the_nearer_of_two_remote_nodes() {
     let sheet = sheet(&ABD);
     assert_eq!((sheet.write.round_trips(), sheet.read.round_trips()), (2.0, 2.0));
     let [ab, ac] = [ZONES[0][1], ZONES[0][2]];
@@ -186,7 +189,7 @@ fn a_majority_waits_for_the_nearer_of_two_others() {
 }
 
 #[test]
-fn who_needs_all_waits_for_the_dead_to_be_removed() {
+fn protocol_that_needs_all_replicas_blocks_until_failed_nodes_are_removed() {
     let [one, two] = sheet(&ELASTIC).survives;
     assert_eq!((one.writes, one.reads, one.removed), (0, 0, Some(3)));
     assert_eq!((two.writes, two.reads, two.removed), (0, 0, Some(3)));
@@ -201,7 +204,7 @@ fn parsed(zones: &str, delays: &str, nodes: &str) -> Result<Zones, String> {
 }
 
 #[test]
-fn clients_turn_to_the_nearest_node() {
+fn clients_contact_the_nearest_node() {
     let delays = "[[9, 1, 2], [1, 0.25, 5], [2, 5, 0]]";
     let zones = parsed(r#"["X", "Y", "Z"]"#, delays, r#"["Z", "Y", "Y"]"#).unwrap();
     assert_eq!([0, 1, 2].map(|zone| zones.nearest(zone)), [1, 1, 0]);
@@ -210,10 +213,10 @@ fn clients_turn_to_the_nearest_node() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said() {
+fn invalid_zones_file_is_rejected_with_the_reason() {
     let (two, square, nodes) = (r#"["X", "Y"]"#, "[[0, 1], [1, 0]]", r#"["X", "Y", "Y"]"#);
     assert!(parsed(two, square, nodes).is_ok());
-    for (zones, delays, nodes, said) in [
+    for (zones, delays, nodes, expected) in [
         (r#"["X", "X"]"#, square, nodes, "two zones are called X"),
         (two, "[[0, 1]]", nodes, "1 rows for 2 zones"),
         (two, "[[0, 1], [1]]", nodes, "1 delays from Y to 2 zones"),
@@ -224,6 +227,6 @@ fn what_is_wrong_with_a_file_is_said() {
         (two, square, r#"["X", "Y", "Y"], "more": 1"#, "unknown field `more`"),
     ] {
         let error = parsed(zones, delays, nodes).unwrap_err();
-        assert!(error.contains(said), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }

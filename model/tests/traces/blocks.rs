@@ -1,10 +1,13 @@
-//! Blocks, right and wrong.
+//! Valid and forged traces of block operations.
 
-use trellis_spec::block::{self, Brought, Data, Dropped, Kept, Mark, Proposed, StoreStep, UploadFate};
+use trellis_spec::block::{
+    self, Data, DropOutcome, InquirySubject, Mark, StorePayload, StoreReply, StoreStep, UploadVerdict,
+};
 use trellis_spec::quorum::Verdict;
 use trellis_spec::row::{Address, Block, BlockName, BlockReference, Placement, Upload, UploadState, VersionId};
 use trellis_spec::trace::{
-    DeleteStep, FateStep, KeepEvent, KeepRun, PlaceRun, Placed, PullEvent, PullRun, Release, ReleaseStep,
+    DeleteStep, PlaceRun, PlacingStatus, PullEvent, PullRun, Release, ReleaseStep, StoreEvent, StoreRun,
+    UploadVerdictStep,
 };
 
 use super::*;
@@ -32,26 +35,26 @@ fn owner() -> Address {
     }
 }
 
-fn kept(number: u8, brought: Brought) -> Entry {
-    let first = KeepEvent::Done(StoreStep::Refer);
+fn kept(number: u8, brought: StorePayload) -> Entry {
+    let first = StoreEvent::Done(StoreStep::Refer);
     let second = match brought {
-        Brought::Data => KeepEvent::Done(StoreStep::Fill),
-        Brought::Nothing => KeepEvent::Looked(Data::Verified),
+        StorePayload::Data => StoreEvent::Done(StoreStep::Fill),
+        StorePayload::Nothing => StoreEvent::Looked(Data::Verified),
     };
-    Entry::Record(Record::Kept(KeepRun {
+    Entry::Record(Record::Kept(StoreRun {
         partition: P,
         block: NAME,
         version: version(number),
         brought,
-        events: vec![first, second, KeepEvent::Answered(Kept::Both)],
+        events: vec![first, second, StoreEvent::Answered(StoreReply::Both)],
     }))
 }
 
-fn released(number: u8, others: bool, dropped: Dropped) -> Entry {
+fn released(number: u8, others: bool, dropped: DropOutcome) -> Entry {
     Entry::Record(Record::Released(ReleaseStep {
         partition: P,
         reference: reference(number),
-        why: Release::Dead(Proposed {
+        why: Release::Dead(InquirySubject {
             owner: owner(),
             version: version(number),
             until: 50,
@@ -62,7 +65,7 @@ fn released(number: u8, others: bool, dropped: Dropped) -> Entry {
     }))
 }
 
-fn deleted(now_us: u64, held: block::Held, may_go: bool) -> Entry {
+fn deleted(now_us: u64, held: block::ReferenceState, may_go: bool) -> Entry {
     Entry::Record(Record::Deleted(DeleteStep {
         partition: P,
         block: NAME,
@@ -74,7 +77,7 @@ fn deleted(now_us: u64, held: block::Held, may_go: bool) -> Entry {
 }
 
 fn placed() -> Entry {
-    let placed = |verdict| Placed {
+    let placed = |verdict| PlacingStatus {
         verdict,
         needs_data: false,
     };
@@ -84,8 +87,8 @@ fn placed() -> Entry {
         block: Block { name: NAME, length: 7 },
         sets: ReplicaSets::new(vec![NODES.to_vec()]),
         events: vec![
-            (NODES[1], Kept::Both, placed(Verdict::Pending)),
-            (NODES[0], Kept::Both, placed(Verdict::Reached)),
+            (NODES[1], StoreReply::Both, placed(Verdict::Pending)),
+            (NODES[0], StoreReply::Both, placed(Verdict::Reached)),
         ],
     }))
 }
@@ -112,8 +115,8 @@ const DELETED: usize = 6;
 const PULLED: usize = 7;
 const FATE: usize = 8;
 
-/// A block that two versions refer to, from its beginning to its end; a pull; an upload that was aborted.
-fn life() -> Vec<Entry> {
+/// The lifecycle of a block that two versions reference, followed by a pull and an aborted upload.
+fn lifecycle() -> Vec<Entry> {
     let mark = Mark { since_us: 1000 };
     let upload = Upload {
         initiated_ms: 0,
@@ -122,39 +125,39 @@ fn life() -> Vec<Entry> {
         state: UploadState::Aborted,
         until: 50,
     };
-    let fate = FateStep {
+    let fate = UploadVerdictStep {
         key: b"u".to_vec(),
         upload,
-        fate: UploadFate::UpToObject(50),
+        fate: UploadVerdict::UpToObject(50),
     };
     vec![
         opened(1, 0),
-        kept(1, Brought::Data),
-        kept(2, Brought::Nothing),
+        kept(1, StorePayload::Data),
+        kept(2, StorePayload::Nothing),
         placed(),
-        released(1, true, Dropped::Gone),
-        released(2, false, Dropped::Replaced(mark)),
-        deleted(1500, block::Held::Marked(mark), true),
+        released(1, true, DropOutcome::Gone),
+        released(2, false, DropOutcome::Replaced(mark)),
+        deleted(1500, block::ReferenceState::Marked(mark), true),
         pulled(),
         Entry::Record(Record::Fate(fate)),
     ]
 }
 
-fn forged_life(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
-    forged_of(life(), forge)
+fn forged_lifecycle(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
+    forged_of(lifecycle(), forge)
 }
 
 #[test]
-fn the_life_of_a_block_comes_out_as_it_was_recorded() {
-    let replayed = one(&life());
+fn valid_block_lifecycle_replays() {
+    let replayed = one(&lifecycle());
     assert!(replayed.is_good(), "{replayed}");
     assert_eq!((replayed.tally.blocks, replayed.tally.told), (8, 6 + 2 + 3));
 }
 
 #[test]
-fn a_block_that_is_kept_or_placed_otherwise_is_named() {
-    let text = forged_life(|entries| entries[FIRST].kept().events.swap(0, 1));
-    assert_says(
+fn wrong_block_store_or_placement_is_reported() {
+    let text = forged_lifecycle(|entries| entries[FIRST].kept().events.swap(0, 1));
+    assert_contains(
         &text,
         &[
             "record 1: the store of block abababababababab in partition 9 at node 0000000000000001",
@@ -163,13 +166,13 @@ fn a_block_that_is_kept_or_placed_otherwise_is_named() {
             "recorded  the data was written",
         ],
     );
-    let text = forged_life(|entries| _ = entries[SECOND].kept().events.remove(1));
-    assert_says(
+    let text = forged_lifecycle(|entries| _ = entries[SECOND].kept().events.remove(1));
+    assert_contains(
         &text,
         &["expected  first a check of the data", "recorded  both are on disk"],
     );
-    let text = forged_life(|entries| entries[3].placed().events[0].2.verdict = Verdict::Reached);
-    assert_says(
+    let text = forged_lifecycle(|entries| entries[3].placed().events[0].2.verdict = Verdict::Reached);
+    assert_contains(
         &text,
         &[
             "the placement of block abababababababab",
@@ -178,37 +181,38 @@ fn a_block_that_is_kept_or_placed_otherwise_is_named() {
             "recorded  it is stored",
         ],
     );
-    let text = forged_life(|entries| entries[3].placed().events[1].0 = NODES[1]);
-    assert_says(&text, &["exactly one reply from each replica"]);
+    let text = forged_lifecycle(|entries| entries[3].placed().events[1].0 = NODES[1]);
+    assert_contains(&text, &["exactly one reply from each replica"]);
 }
 
 #[test]
-fn a_reference_that_goes_too_early_is_named() {
-    let text =
-        forged_life(|entries| entries[RELEASED] = released(1, false, Dropped::Replaced(Mark { since_us: 1000 })));
-    assert_says(
+fn reference_dropped_too_early_is_reported() {
+    let text = forged_lifecycle(|entries| {
+        entries[RELEASED] = released(1, false, DropOutcome::Replaced(Mark { since_us: 1000 }))
+    });
+    assert_contains(
         &text,
         &[
             "drop the reference of 01010101? version 01010101, proposed until 50, is dead; no others",
             "expected  another reference: that of 02020202",
         ],
     );
-    let text = forged_life(|entries| entries[RELEASED].released().reference.until = 51);
-    assert_says(&text, &["expected  it is kept", "recorded  it is deleted"]);
-    let text = forged_life(|entries| entries[LAST].released().dropped = Dropped::Gone);
-    assert_says(
+    let text = forged_lifecycle(|entries| entries[RELEASED].released().reference.until = 51);
+    assert_contains(&text, &["expected  it is kept", "recorded  it is deleted"]);
+    let text = forged_lifecycle(|entries| entries[LAST].released().dropped = DropOutcome::Gone);
+    assert_contains(
         &text,
         &["expected  it is deleted, and a mark of 1000 µs takes its place"],
     );
-    let mut left = life();
+    let mut left = lifecycle();
     left[LAST].released().why = Release::Left;
     assert!(one(&left).is_good(), "a node that leaves needs no proof");
 }
 
 #[test]
-fn data_that_go_too_early_are_named() {
-    let text = forged_life(|entries| entries[DELETED].deleted().now_us = 1499);
-    assert_says(
+fn block_deleted_too_early_is_reported() {
+    let text = forged_lifecycle(|entries| entries[DELETED].deleted().now_us = 1499);
+    assert_contains(
         &text,
         &[
             "can the data be deleted at 1499 µs, 500 µs after the mark? unreferenced since 1000 µs",
@@ -216,37 +220,37 @@ fn data_that_go_too_early_are_named() {
             "recorded  it can be deleted",
         ],
     );
-    let text = forged_life(|entries| _ = entries.remove(LAST));
-    assert_says(
+    let text = forged_lifecycle(|entries| _ = entries.remove(LAST));
+    assert_contains(
         &text,
         &["expected  it is referenced", "recorded  unreferenced since 1000 µs"],
     );
     let older = Mark { since_us: 1 };
-    let text = forged_life(|entries| entries[DELETED].deleted().held = block::Held::Marked(older));
-    assert_says(
+    let text = forged_lifecycle(|entries| entries[DELETED].deleted().held = block::ReferenceState::Marked(older));
+    assert_contains(
         &text,
         &[
             "expected  unreferenced since 1000 µs",
             "recorded  unreferenced since 1 µs",
         ],
     );
-    // What a crash may have taken back is not known.
-    let mut entries = life();
+    // After a crash, the replay cannot know which changes were undone.
+    let mut entries = lifecycle();
     entries.truncate(LAST + 1);
-    let next = [opened(2, 0), deleted(1500, block::Held::Referenced, false)];
+    let next = [opened(2, 0), deleted(1500, block::ReferenceState::Referenced, false)];
     let replayed = replay([part(1, &entries), part(2, &next)]);
     assert!(replayed.is_good(), "{replayed}");
     entries.push(Entry::Record(Record::Closed));
     let replayed = replay([part(1, &entries), part(2, &next)]);
-    assert_says(&replayed.to_string(), &["expected  unreferenced since 1000 µs"]);
+    assert_contains(&replayed.to_string(), &["expected  unreferenced since 1000 µs"]);
 }
 
 #[test]
-fn a_pull_and_an_upload_that_are_judged_otherwise_are_named() {
-    let text = forged_life(|entries| {
+fn wrong_pull_or_upload_decision_is_reported() {
+    let text = forged_lifecycle(|entries| {
         entries[PULLED].pulled().events[0] = PullEvent::Pulled(NODES[1], Vec::new(), true);
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "a pull of the references of partition 9 at node 0000000000000001",
@@ -255,15 +259,15 @@ fn a_pull_and_an_upload_that_are_judged_otherwise_are_named() {
             "recorded  enough have replied",
         ],
     );
-    let text = forged_life(|entries| entries[PULLED].pulled().events[2] = PullEvent::Judged(vec![NAME], true));
-    assert_says(
+    let text = forged_lifecycle(|entries| entries[PULLED].pulled().events[2] = PullEvent::Judged(vec![NAME], true));
+    assert_contains(
         &text,
         &["all was fetched except 1 blocks", "expected  something is missing"],
     );
-    let text = forged_life(|entries| {
-        entries[FATE].fate().fate = UploadFate::UpToObject(0);
+    let text = forged_lifecycle(|entries| {
+        entries[FATE].fate().fate = UploadVerdict::UpToObject(0);
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "the collector at node",

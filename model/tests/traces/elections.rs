@@ -1,23 +1,23 @@
-//! Elections and deletions of buckets, right and wrong.
+//! Valid and forged traces of elections and bucket deletions.
 
 use super::*;
 
-/// A layout that two of three electors choose.
+/// An election in which two of three electors accept the layout.
 pub(super) fn election() -> Entry {
     let sets = ReplicaSets::new(vec![NODES.to_vec()]);
     let (op, candidate) = (OpId([7; 16]), Candidate(LayoutMark(7)));
     let mut election: Election<Candidate, Sound> =
-        Conditional::new(sets.clone(), op, Nominate::new(candidate), u64::MAX);
+        Conditional::new(sets.clone(), op, Nomination::new(candidate), u64::MAX);
     let mut events = Vec::new();
-    let mut told = |input: Input<Candidate>, step: Step<Candidate, ConditionalOutcome<Candidate>>| {
+    let mut push_step = |input: Input<Candidate>, step: Step<Candidate, ConditionalOutcome<Candidate>>| {
         let same = |candidate: &Candidate| *candidate;
-        let said = trace::step(&step, &mut { same }, |outcome, _| trace::elected(outcome, same));
-        events.push(Event::Told(input, said));
+        let output = trace::step(&step, &mut { same }, |outcome, _| trace::elected(outcome, same));
+        events.push(Event::Told(input, output));
         if let Step::Ask(ask) = &step {
             events.extend(NODES.map(|node| Event::Sent(node, ask.request.clone())));
         }
     };
-    told(Input::Start(stamp(3)), election.start(stamp(3)));
+    push_step(Input::Start(stamp(3)), election.start(stamp(3)));
     let promise = Reply::Promise {
         accepted: None,
         floor: Stamp::ZERO,
@@ -25,7 +25,7 @@ pub(super) fn election() -> Entry {
     for (round, reply) in [(1, promise), (2, Reply::Accept)] {
         for node in &NODES[..2] {
             let step = election.on_reply(round, *node, reply.clone());
-            told(Input::Reply(round, *node, reply.clone()), step);
+            push_step(Input::Reply(round, *node, reply.clone()), step);
         }
     }
     Entry::Record(Record::Election(ElectionRun {
@@ -37,7 +37,7 @@ pub(super) fn election() -> Entry {
     }))
 }
 
-/// A step of an elector as a node records it, and what it leaves.
+/// Returns the record of an elector's step, and the resulting state.
 pub(super) fn elector(cell: &Cell<Candidate>, request: Request<Candidate>, position: u64) -> (Entry, Cell<Candidate>) {
     let served = serve_elector::<Candidate, Sound>(cell, &request);
     let left = served.changed.clone().unwrap_or_else(|| cell.clone());
@@ -62,31 +62,31 @@ pub(super) fn prepare(time: u64) -> Request<Candidate> {
     }
 }
 
-/// A bucket that is empty goes.
+/// The deletion of an empty bucket.
 pub(super) fn deletion() -> Entry {
     let run = DeletionRun {
         bucket: BucketId([3; 16]),
         events: Vec::new(),
     };
     recorded(Deletion::default(), run, |deletion| {
-        deletion.on(DeletionInput::Swapped(Swapped::Under(stamp(4))));
-        deletion.on(DeletionInput::Gate(Held::Set));
+        deletion.on(DeletionInput::Swapped(SwapOutcome::Under(stamp(4))));
+        deletion.on(DeletionInput::Gate(GateOutcome::Set));
         deletion.on(DeletionInput::Listed(Emptiness::Empty));
-        deletion.on(DeletionInput::Swapped(Swapped::Under(stamp(5))));
+        deletion.on(DeletionInput::Swapped(SwapOutcome::Under(stamp(5))));
     })
 }
 
 #[test]
-fn an_election_that_is_held_otherwise_is_named() {
+fn wrong_election_step_is_reported() {
     let text = forged(|entries| {
         let events = &mut entries[ELECTION].election().events;
         let last = events.len() - 1;
-        let Event::Told(_, said) = &mut events[last] else {
-            panic!("the end")
+        let Event::Told(_, output) = &mut events[last] else {
+            panic!("the last event is an input")
         };
-        *said = Step::Done(Outcome::Conditional(ConditionalOutcome::Unknown));
+        *output = Step::Done(Outcome::Conditional(ConditionalOutcome::Unknown));
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 7: a candidacy for layout 2 at node 0000000000000001",
@@ -96,9 +96,9 @@ fn an_election_that_is_held_otherwise_is_named() {
         ],
     );
     let text = forged(|entries| _ = entries[ELECTION].election().events.remove(1));
-    assert_says(&text, &["sent to node 0000000000000001", "it was not, before"]);
+    assert_contains(&text, &["sent to node 0000000000000001", "it was not, before"]);
     let text = forged(|entries| entries[ELECTOR].elector().reply = Reply::Accept);
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 9: the elector of layout 2 at node 0000000000000001",
@@ -107,30 +107,31 @@ fn an_election_that_is_held_otherwise_is_named() {
         ],
     );
     let text = forged(|entries| entries[ELECTOR].elector().kept = Replacement::AsItWas);
-    assert_says(&text, &["expected  a change to nothing, promised 4.0007"]);
+    assert_contains(&text, &["expected  a change to nothing, promised 4.0007"]);
     let text = forged(|entries| entries[ELECTOR] = elector(&Cell::default(), prepare(4), 9).0);
-    assert_says(&text, &["as it was left: nothing, promised 3.0007"]);
+    assert_contains(&text, &["as it was left: nothing, promised 3.0007"]);
 }
 
 #[test]
-fn an_elector_may_forget_in_a_crash_what_was_not_durable_and_nothing_else() {
-    let (entries, _) = honest();
+fn elector_must_keep_durable_promises_across_a_crash() {
+    let (entries, _) = valid_trace();
     let again = |cell: &Cell<Candidate>| {
         let (step, _) = elector(cell, prepare(9), 1);
         replay([part(1, &entries), part(2, &[opened(2, 0), step])])
     };
     let promised = |time| elector(&Cell::default(), prepare(time), 0).1;
     assert!(again(&promised(4)).is_good() && again(&promised(5)).is_good());
-    assert_says(
+    assert_contains(
         &again(&promised(3)).to_string(),
         &["as it was durable before the crash, or newer: nothing, promised 4.0007"],
     );
 }
 
 #[test]
-fn a_deletion_that_goes_on_otherwise_is_named() {
-    let text = forged(|entries| entries[DELETION].deletion().events[2].1 = DeletionStep::Decide(Fate::Active));
-    assert_says(
+fn wrong_bucket_deletion_step_is_reported() {
+    let text =
+        forged(|entries| entries[DELETION].deletion().events[2].1 = DeletionStep::Decide(DeletionDecision::Active));
+    assert_contains(
         &text,
         &[
             "record 10: the deletion of bucket 03030303030303030303030303030303 at node",
@@ -140,5 +141,5 @@ fn a_deletion_that_goes_on_otherwise_is_named() {
         ],
     );
     let text = forged(|entries| _ = entries[DELETION].deletion().events.remove(1));
-    assert_says(&text, &["a reply to: set the gate Closed under 4.0007"]);
+    assert_contains(&text, &["a reply to: set the gate Closed under 4.0007"]);
 }

@@ -1,26 +1,26 @@
-//! Entries of a trace, and how tests get at what is in them.
+//! The entries of a test trace, with accessors for modifying them.
 
 use trellis_model::trace::Part;
 use trellis_spec::trace::{
-    Aftermath, AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, FateStep, ForgottenRow,
-    JudgedStep, KeepRun, LayoutsKnown, LayoutsStep, ListingRun, MAGIC, PageStep, PlaceRun, PullRun, RaisedFloor,
-    Record, RefusedStep, ReleaseStep, ReportStep, RowStep, SyncRun,
+    AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, LayoutsKnown, LayoutsStep, ListingRun,
+    MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedFloor, Record, RefusedStep, ReleaseStep,
+    ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
 };
 
 /// One frame.
 #[derive(Clone)]
 pub(super) enum Entry {
     Record(Record),
-    Step(RowStep, Aftermath),
+    Step(RowStep, RowCommit),
 }
 
-/// A record of each kind as what it holds: the test knows which of them an entry is.
-macro_rules! as_is {
+/// Defines an accessor for each kind of record, which panics if the entry has another kind.
+macro_rules! accessors {
     ($($name:ident: $kind:ident($held:ty),)*) => {
         impl Entry {
             $(pub(super) fn $name(&mut self) -> &mut $held {
                 let Entry::Record(Record::$kind(held)) = self else {
-                    panic!("the entry is no {}", stringify!($kind))
+                    panic!("the entry is not of kind {}", stringify!($kind))
                 };
                 held
             })*
@@ -28,7 +28,7 @@ macro_rules! as_is {
     };
 }
 
-as_is! {
+accessors! {
     attempt: Attempt(AttemptRun),
     listing: Listing(ListingRun),
     sync: Sync(SyncRun),
@@ -41,22 +41,22 @@ as_is! {
     cleared: Cleared(ClearedStep),
     page: Page(PageStep),
     reported: Reported(ReportStep),
-    judged: Judged(JudgedStep),
-    forgotten: Forgotten(ForgottenRow),
+    judged: Judged(PurgeDecisionStep),
+    forgotten: Forgotten(PurgedRow),
     raised: Raised(RaisedFloor),
-    kept: Kept(KeepRun),
+    kept: Kept(StoreRun),
     released: Released(ReleaseStep),
     deleted: Deleted(DeleteStep),
     placed: Placed(PlaceRun),
     pulled: Pulled(PullRun),
-    fate: Fate(FateStep),
+    fate: Fate(UploadVerdictStep),
 }
 
 impl Entry {
-    pub(super) fn step(&mut self) -> (&mut RowStep, &mut Aftermath) {
+    pub(super) fn step(&mut self) -> (&mut RowStep, &mut RowCommit) {
         match self {
             Entry::Step(step, aftermath) => (step, aftermath),
-            Entry::Record(_) => panic!("the entry is no step"),
+            Entry::Record(_) => panic!("the entry is not a replica step"),
         }
     }
 

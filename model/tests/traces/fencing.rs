@@ -1,4 +1,4 @@
-//! Epoch fencing, and what nodes know of layouts, right and wrong.
+//! Valid and forged traces of epoch fencing and of changes to the layout state.
 
 use super::*;
 
@@ -11,11 +11,11 @@ pub(super) fn view(lo: u64, hi: u64) -> View {
     }
 }
 
-/// What epoch fencing sees of a request under this view and the node's newest layout.
-pub(super) fn shown(knowledge: &Knowledge, asked: View) -> Shown {
-    Shown {
+/// Returns the inputs of epoch fencing for a request with this view and the node's newest layout.
+pub(super) fn shown(knowledge: &Knowledge, asked: View) -> FencingInput {
+    FencingInput {
         known_at: 0,
-        footing: knowledge.footing(NODES[0], P),
+        footing: knowledge.fencing_state(NODES[0], P),
         asked,
         newest: LayoutMark::of(&knowledge.newest().unwrap().hash()),
         opened: Some(Openness {
@@ -29,13 +29,13 @@ pub(super) fn known() -> Entry {
     Entry::Record(Record::Known(LayoutsKnown {
         at: 0,
         knowledge: knowledge(),
-        heard: Heard::default(),
+        heard: AnnouncementSet::default(),
     }))
 }
 
 /// A request under a layout that the node does not know.
 pub(super) fn refused() -> Entry {
-    let shown = Shown {
+    let shown = FencingInput {
         opened: None,
         ..shown(&knowledge(), view(1, 2))
     };
@@ -43,11 +43,11 @@ pub(super) fn refused() -> Entry {
         partition: P,
         key: b"nphotos".to_vec(),
         shown,
-        said: TurnedAway::Refused(Refusal::NeedLayout(LayoutVersion(2))),
+        said: FencingRejection::Refused(Refusal::NeedLayout(LayoutVersion(2))),
     }))
 }
 
-/// The layout in which the node has no part in the partition any more.
+/// The layout in which the node no longer owns the partition.
 pub(super) fn second() -> Layout {
     let knowledge = knowledge();
     let first = knowledge.newest().unwrap().clone();
@@ -69,23 +69,23 @@ fn synced(node: NodeId) -> Announcement {
     }
 }
 
-/// The layout is learned, the others are synced for it, and the node lets go of its rows.
+/// The node learns the second layout, the other nodes sync for it, and the node drops its rows.
 pub(super) fn left() -> Vec<Entry> {
     let learned = LayoutsStep {
-        told: Tiding::Elected(vec![second()]),
-        news: News {
+        told: LayoutUpdate::Elected(vec![second()]),
+        news: LayoutDelta {
             learned: vec![LayoutVersion(2)],
-            ..News::default()
+            ..LayoutDelta::default()
         },
         written_at: 21,
     };
     let said = vec![synced(NODES[1]), synced(NODES[2])];
     let announced = LayoutsStep {
-        told: Tiding::Synced(said.clone()),
-        news: News {
+        told: LayoutUpdate::Synced(said.clone()),
+        news: LayoutDelta {
             heard: said,
             raised: vec![(P, LayoutVersion(2))],
-            ..News::default()
+            ..LayoutDelta::default()
         },
         written_at: 22,
     };
@@ -102,9 +102,10 @@ pub(super) fn left() -> Vec<Entry> {
 }
 
 #[test]
-fn a_door_that_judges_otherwise_is_named() {
-    let text = forged(|entries| entries[REFUSED].refused().said = TurnedAway::Refused(Refusal::Stale(view(1, 1))));
-    assert_says(
+fn wrong_fencing_decision_is_reported() {
+    let text =
+        forged(|entries| entries[REFUSED].refused().said = FencingRejection::Refused(Refusal::Stale(view(1, 1))));
+    assert_contains(
         &text,
         &[
             "record 14: epoch fencing of partition 5 at node 0000000000000001, for row `nphotos`",
@@ -114,9 +115,9 @@ fn a_door_that_judges_otherwise_is_named() {
             "recorded  rejected: the node has seen view 1-1",
         ],
     );
-    // A request that had to be turned away was served.
+    // A request that should have been rejected was served.
     let text = forged(|entries| entries[STEP_READ].step().0.shown.asked = view(0, 1));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "expected  rejected: the node has seen view 1-1",
@@ -131,9 +132,9 @@ fn a_door_that_judges_otherwise_is_named() {
         });
         entries.remove(KNOWN);
     });
-    assert_says(&text, &["expected  rejected: the node does not know its floor"]);
+    assert_contains(&text, &["expected  rejected: the node does not know its floor"]);
     let text = forged(|entries| entries[STEP_READ].step().0.shown.newest = LayoutMark(7));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "and layout 0000000000000007",
@@ -143,14 +144,14 @@ fn a_door_that_judges_otherwise_is_named() {
 }
 
 #[test]
-fn a_door_that_knows_something_else_than_its_node_is_named() {
+fn fencing_state_that_contradicts_the_layouts_is_reported() {
     let mut newer = knowledge();
     newer.learn(second()).unwrap();
     let text = forged(|entries| {
         let step = &mut entries[STEP_READ].step().0;
-        (step.shown.footing, step.shown.asked, step.view) = (newer.footing(NODES[0], P), view(1, 2), view(1, 2));
+        (step.shown.footing, step.shown.asked, step.view) = (newer.fencing_state(NODES[0], P), view(1, 2), view(1, 2));
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "expected  according to its layouts: view 1-1, a role from layout 1 to 1",
@@ -161,16 +162,16 @@ fn a_door_that_knows_something_else_than_its_node_is_named() {
         let opened = &mut entries[STEP_READ].step().0.shown.opened;
         opened.as_mut().unwrap().synced = LayoutVersion(2);
     });
-    assert_says(
+    assert_contains(
         &text,
         &["as received: synced for layout 1", "recorded  synced for layout 2"],
     );
 }
 
 #[test]
-fn layouts_that_are_taken_otherwise_are_named() {
+fn wrongly_applied_layout_update_is_reported() {
     let text = forged(|entries| entries[LEARNED].layouts().news.learned.clear());
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 15: what node 0000000000000001 knows of layouts",
@@ -180,7 +181,7 @@ fn layouts_that_are_taken_otherwise_are_named() {
         ],
     );
     let text = forged(|entries| entries[ANNOUNCED].layouts().news.raised.clear());
-    assert_says(
+    assert_contains(
         &text,
         &[
             "input     2 syncs",
@@ -188,36 +189,36 @@ fn layouts_that_are_taken_otherwise_are_named() {
             "recorded  new: node 0000000000000002 is synced for partition 5 of layout 2",
         ],
     );
-    // One of two is no majority.
+    // One of two nodes is not a majority.
     let text = forged(|entries| {
         let step = entries[ANNOUNCED].layouts();
-        step.told = Tiding::Synced(vec![synced(NODES[1])]);
+        step.told = LayoutUpdate::Synced(vec![synced(NODES[1])]);
         step.news.heard.pop();
     });
-    assert_says(&text, &["recorded  new:", "partition 5 needs layout 2 and newer"]);
+    assert_contains(&text, &["recorded  new:", "partition 5 needs layout 2 and newer"]);
     let text = forged(|entries| {
         let again = entries[ANNOUNCED].clone();
         entries.insert(CLEARED, again);
         *entries[CLEARED].layouts() = LayoutsStep {
-            news: News::default(),
+            news: LayoutDelta::default(),
             written_at: 23,
             ..entries[CLEARED].layouts().clone()
         };
     });
-    assert_says(
+    assert_contains(
         &text,
         &["input     2 syncs", "expected  a change", "recorded  nothing new"],
     );
     let text = forged(|entries| entries[ANNOUNCED].layouts().written_at = 20);
-    assert_says(&text, &["a position after the last change"]);
+    assert_contains(&text, &["a position after the last change"]);
 }
 
 #[test]
-fn rows_that_are_let_go_too_early_are_named() {
+fn partition_dropped_too_early_is_reported() {
     let text = forged(|entries| {
         entries[CLEARED].cleared().known_at = 21;
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 17: what node 0000000000000001 holds of partition 5",
@@ -228,8 +229,8 @@ fn rows_that_are_let_go_too_early_are_named() {
 }
 
 #[test]
-fn what_was_known_durably_of_layouts_is_known_in_the_next_life() {
-    let (entries, _) = honest();
+fn durable_layout_state_must_survive_a_restart() {
+    let (entries, _) = valid_trace();
     let knows = |knowledge: Knowledge, heard: &[Announcement]| {
         let known = LayoutsKnown {
             at: 0,
@@ -244,23 +245,23 @@ fn what_was_known_durably_of_layouts_is_known_in_the_next_life() {
         let before: Vec<Entry> = entries.iter().chain(end).cloned().collect();
         replay([part(1, &before), part(2, &[opened(2, 0), known])])
     };
-    // Nothing of the change was durable before the crash: it may be gone, or not.
+    // The change was not durable before the crash, so it may or may not survive.
     for known in [knows(knowledge(), &[]), knows(newer.clone(), &[synced(NODES[1])])] {
         let replayed = again(known, &[]);
         assert!(replayed.is_good(), "{replayed}");
     }
     let text = again(knows(Knowledge::default(), &[]), &[]).to_string();
-    assert_says(
+    assert_contains(
         &text,
         &[
             "0000000002.trace, record 1",
             "as it was durable before the crash, or newer: layouts up to 1",
         ],
     );
-    // After an orderly end all of it is there.
+    // After a clean shutdown, every change must survive.
     let closed = [Entry::Record(Record::Closed)];
     let text = again(knows(newer, &[synced(NODES[1])]), &closed).to_string();
-    assert_says(
+    assert_contains(
         &text,
         &[
             "as it was when the node stopped: layouts up to 2",
@@ -271,56 +272,56 @@ fn what_was_known_durably_of_layouts_is_known_in_the_next_life() {
 }
 
 #[test]
-fn a_later_part_alone_says_what_is_known() {
-    let (entries, _) = honest();
+fn later_part_is_checked_against_its_own_snapshot() {
+    let (entries, _) = valid_trace();
     let mut later = vec![opened(1, 1), entries[KNOWN].clone()];
     later.extend(entries[KNOWN + 1..].iter().cloned());
     let replayed = replay([part(2, &later)]);
     assert!(replayed.is_good() && replayed.tally.doors == 6, "{replayed}");
-    // What was recorded before it was told is behind it.
+    // The snapshot may precede the records of changes that it includes.
     let mut newer = knowledge();
     newer.learn(second()).unwrap();
     *later[1].known() = LayoutsKnown {
         at: 21,
         knowledge: newer,
-        heard: Heard::default(),
+        heard: AnnouncementSet::default(),
     };
     let replayed = replay([part(2, &later)]);
     assert!(replayed.is_good() && replayed.tally.doors == 0, "{replayed}");
-    // Where both parts are there, it is what the changes made of it.
+    // If both parts are present, the snapshot must equal the result of the recorded changes.
     *later[1].known() = LayoutsKnown {
         heard: [synced(NODES[1])].into_iter().collect(),
         ..later[1].known().clone()
     };
     later.truncate(2);
     let replayed = replay([part(1, &entries), part(2, &later)]);
-    assert_says(
+    assert_contains(
         &replayed.to_string(),
         &["expected  as its changes left it: layouts up to 2"],
     );
 }
 
 #[test]
-fn behind_a_gap_the_trace_says_what_is_known() {
-    let (mut entries, _) = honest();
+fn snapshot_after_a_gap_restores_the_layout_state() {
+    let (mut entries, _) = valid_trace();
     let lost = Entry::Record(Record::Lost(4));
     entries.insert(KNOWN + 1, lost);
     let replayed = one(&entries);
     assert!(replayed.is_good() && replayed.tally.doors == 0, "{replayed}");
-    assert_says(
+    assert_contains(
         &replayed.to_string(),
         &["6 of all these without the node's layout state"],
     );
-    // Told before it, it is of no use any more; behind it, it is.
+    // A snapshot before the gap is discarded, but one after the gap is used.
     let known = entries.remove(KNOWN);
     entries.insert(KNOWN + 1, known);
     let replayed = one(&entries);
     assert!(replayed.is_good() && replayed.tally.doors == 6, "{replayed}");
-    assert_says(
+    assert_contains(
         &replayed.to_string(),
         &["0 of all these without the node's layout state"],
     );
-    // A change from before it is in it, and one from after it is not.
+    // A change that the snapshot includes is skipped, and a later change is checked.
     let mut newer = knowledge();
     newer.learn(second()).unwrap();
     let known = entries[KNOWN + 1].known();
@@ -328,5 +329,5 @@ fn behind_a_gap_the_trace_says_what_is_known() {
     let replayed = one(&entries);
     assert!(replayed.is_good() && replayed.tally.layouts == 3, "{replayed}");
     entries[ANNOUNCED + 1].layouts().news.raised.clear();
-    assert_says(&one(&entries).to_string(), &["partition 5 needs layout 2 and newer"]);
+    assert_contains(&one(&entries).to_string(), &["partition 5 needs layout 2 and newer"]);
 }

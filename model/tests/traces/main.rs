@@ -1,4 +1,4 @@
-//! Traces that are right, and traces that are wrong in one place, which must be named.
+//! Tests of trace replay. Valid traces must pass, and a trace with one forged detail must fail at that record.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
@@ -6,8 +6,8 @@ mod blocks;
 mod elections;
 mod entry;
 mod fencing;
-mod forgetting;
 mod pages;
+mod purge;
 mod scans;
 mod versions;
 
@@ -18,15 +18,17 @@ use entry::{Entry, part};
 use fencing::{known, refused, shown};
 use pages::{listing, sync};
 use scans::{pull, scan};
-use trellis_model::trace::{Part, Replayed, replay};
+use trellis_model::trace::{Part, ReplayReport, replay};
 use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::flaw::Sound;
-use trellis_spec::gate::{Deletion, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped};
-use trellis_spec::layout::{
-    self, Announcement, Election, Heard, Knowledge, Layout, LayoutMark, LayoutVersion, News, Nominate, Partition,
-    Refusal, Sources, Sync, SyncStep, Tiding, View, pulled_rows, serve_elector,
+use trellis_spec::gate::{
+    Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, GateState, SwapOutcome,
 };
-use trellis_spec::listing::{Counted, Listing, ListingStep, Scanned};
+use trellis_spec::layout::{
+    self, Announcement, AnnouncementSet, Election, Knowledge, Layout, LayoutDelta, LayoutMark, LayoutUpdate,
+    LayoutVersion, Nomination, Partition, Refusal, Sources, Sync, SyncStep, View, pulled_rows, serve_elector,
+};
+use trellis_spec::listing::{Listing, ListingStep, ReplyFilter, Scanned};
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
@@ -36,10 +38,10 @@ use trellis_spec::register::{
 use trellis_spec::row::{BucketId, BucketName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{
-    self, Aftermath, AttemptRun, Candidate, Circumstances, ClearedStep, DeletionInput, DeletionRun, ElectionRun,
-    ElectorStep, Event, Input, LayoutsKnown, LayoutsStep, ListingEvent, ListingRun, MAGIC, Mention, Opened, Openness,
-    Outcome, PageOf, PageStep, Reading, Record, RefusedStep, Replacement, RowStep, Run, Shown, Sink, SyncEvent,
-    SyncInput, SyncRun, Traced, TurnedAway, Values, Watched,
+    self, AttemptRun, Candidate, ClearedStep, DeletionInput, DeletionRun, ElectionRun, ElectorStep, Event,
+    FencingInput, FencingRejection, Input, LayoutsKnown, LayoutsStep, ListingEvent, ListingRun, MAGIC, Opened,
+    Openness, Outcome, PageOf, PageStep, Reading, Record, Recorded, RefusedStep, Replacement, RowCommit, RowContext,
+    RowStep, Run, Sink, SyncEvent, SyncInput, SyncRun, Traced, ValueRef, Values,
 };
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -73,7 +75,7 @@ fn value(time: u64) -> Accepted<Row> {
     }
 }
 
-/// A step as a node records it, and what it leaves.
+/// Returns the record of a replica's step, and the resulting row.
 fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -> (Entry, Cell<Row>) {
     let stored = StoredRow {
         cell: cell.clone(),
@@ -82,7 +84,7 @@ fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -
     };
     let knowledge = knowledge();
     let shown = shown(&knowledge, knowledge.view(Partition(5)));
-    let at = Circumstances {
+    let at = RowContext {
         admitted: shown.footing.admit::<Sound>(Partition(5), shown.asked).unwrap(),
         shown,
         key: b"nphotos",
@@ -96,7 +98,7 @@ fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -
         .changed
         .as_ref()
         .map_or(Replacement::AsItWas, |_| Replacement::Replaced(position));
-    let entry = Entry::Step(postcard::from_bytes(&encoded).unwrap(), Aftermath { kept, durable });
+    let entry = Entry::Step(postcard::from_bytes(&encoded).unwrap(), RowCommit { kept, durable });
     (entry, served.changed.unwrap_or(stored.cell))
 }
 
@@ -108,20 +110,20 @@ fn knowledge() -> Knowledge {
     Knowledge::of(layout::initial(NODES.map(member).to_vec(), 3, 8).unwrap())
 }
 
-/// Takes the record of one machine.
+/// A sink that captures the record of one state machine.
 #[derive(Default)]
-struct Taken(RefCell<Option<Record>>);
+struct CapturingSink(RefCell<Option<Record>>);
 
-impl Sink for Taken {
+impl Sink for CapturingSink {
     fn take(&self, record: &Record) {
         *self.0.borrow_mut() = Some(record.clone());
     }
 }
 
-/// What a node records of a machine that is told this.
-fn recorded<M, R: Run<M>>(machine: M, run: R, tell: impl FnOnce(&mut Watched<'_, M, R, Taken>)) -> Entry {
-    let taken = Taken::default();
-    tell(&mut Watched::new(machine, Some(&taken), |_| run));
+/// Returns the record that a node writes for a state machine that receives the inputs from `drive`.
+fn recorded<M, R: Run<M>>(machine: M, run: R, drive: impl FnOnce(&mut Recorded<'_, M, R, CapturingSink>)) -> Entry {
+    let taken = CapturingSink::default();
+    drive(&mut Recorded::new(machine, Some(&taken), |_| run));
     Entry::Record(taken.0.take().unwrap())
 }
 
@@ -144,7 +146,7 @@ fn attempt() -> Entry {
     };
     recorded(write, run, |write| {
         let Step::Ask(ask) = write.on(Input::Start(stamp(3))) else {
-            panic!("a write asks")
+            panic!("a write starts by sending a request")
         };
         for node in NODES {
             write.also(|run| run.sent(node, &ask.request));
@@ -163,8 +165,9 @@ fn opened(life: u64, part: u32) -> Entry {
     }))
 }
 
-/// A write of 3, a read, one attempt of each kind, an elector that promises twice, a write of 4.
-fn honest() -> (Vec<Entry>, Cell<Row>) {
+/// A valid trace: a write at stamp 3, a read, one run of each kind of machine, two promises of an elector, a write at
+/// stamp 4, two pages, a rejected request and a layout change.
+fn valid_trace() -> (Vec<Entry>, Cell<Row>) {
     let (write, left) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
     let (read, left) = step(&left, &Request::Read(Fetch::Head), 0, 10);
     let (later, left) = step(&left, &Request::Write(value(4)), 11, 10);
@@ -177,16 +180,16 @@ fn honest() -> (Vec<Entry>, Cell<Row>) {
     (entries, left)
 }
 
-fn one(entries: &[Entry]) -> Replayed {
+fn one(entries: &[Entry]) -> ReplayReport {
     replay([part(1, entries)])
 }
 
-/// What is said of the honest trace once `forge` has had its way with it.
+/// Applies `forge` to the valid trace, and returns the report of the failed replay.
 fn forged(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
-    forged_of(honest().0, forge)
+    forged_of(valid_trace().0, forge)
 }
 
-/// The same of another trace that is right.
+/// Like [`forged`], for another valid trace.
 fn forged_of(mut entries: Vec<Entry>, forge: impl FnOnce(&mut Vec<Entry>)) -> String {
     let replayed = one(&entries);
     assert!(replayed.is_good(), "{replayed}");
@@ -196,15 +199,15 @@ fn forged_of(mut entries: Vec<Entry>, forge: impl FnOnce(&mut Vec<Entry>)) -> St
     replayed.to_string()
 }
 
-fn assert_says(text: &str, words: &[&str]) {
+fn assert_contains(text: &str, words: &[&str]) {
     for word in words {
         assert!(text.contains(word), "{word:?} is not in:\n{text}");
     }
 }
 
 #[test]
-fn an_honest_trace_comes_out_as_it_was_recorded() {
-    let (entries, _) = honest();
+fn valid_trace_replays_with_the_expected_counts() {
+    let (entries, _) = valid_trace();
     let replayed = one(&entries);
     assert!(replayed.is_good(), "{replayed}");
     let tally = replayed.tally;
@@ -220,13 +223,13 @@ fn an_honest_trace_comes_out_as_it_was_recorded() {
     assert_eq!(tally.pages, 2);
     assert_eq!((tally.told, tally.sent), (19, 12));
     assert_eq!((tally.cut_off, tally.gaps, tally.lost), (0, 0, 0));
-    assert!(!replay([]).is_good(), "nothing is no proof");
+    assert!(!replay([]).is_good(), "an empty trace must not pass");
 }
 
 #[test]
-fn what_is_cut_off_anywhere_is_right_as_far_as_it_goes() {
-    let whole = part(1, &honest().0);
-    let steps = one(&honest().0).tally.steps;
+fn trace_truncated_at_any_byte_has_no_divergence() {
+    let whole = part(1, &valid_trace().0);
+    let steps = one(&valid_trace().0).tally.steps;
     for length in 0..whole.bytes.len() {
         let part = Part {
             bytes: whole.bytes[..length].to_vec(),
@@ -241,21 +244,21 @@ fn what_is_cut_off_anywhere_is_right_as_far_as_it_goes() {
 }
 
 #[test]
-fn a_forged_reply_is_named_with_its_place_and_in_words() {
+fn forged_reply_is_reported_with_location_and_description() {
     let text = forged(|entries| entries[STEP_READ].step().0.reply = Reply::Accept);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
         lines[0],
         "0000000000000001-0000000001.trace, record 3: the replica of row `nphotos` in partition 5 at node 0000000000000001"
     );
-    assert_says(
+    assert_contains(
         lines[1],
         &[
             "input     read (Head) when it held the name of a bucket",
             "under 3.0007",
         ],
     );
-    assert_says(
+    assert_contains(
         lines[2],
         &["expected  holds the name of a bucket of operation 09090909 under 3.0007"],
     );
@@ -263,19 +266,19 @@ fn a_forged_reply_is_named_with_its_place_and_in_words() {
 }
 
 #[test]
-fn a_row_that_changed_between_two_steps_is_noticed() {
+fn row_changed_between_two_steps_is_reported() {
     let (other, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 10);
     let text = forged(|entries| entries[STEP_READ] = other);
-    assert_says(
+    assert_contains(
         &text,
         &["expected  on the row as it was left", "recorded  on this row: nothing"],
     );
 }
 
 #[test]
-fn a_change_that_was_not_stored_or_not_made_is_noticed() {
+fn unstored_or_spurious_row_change_is_reported() {
     let text = forged(|entries| entries[STEP_LATER].step().1.kept = Replacement::AsItWas);
-    assert_says(
+    assert_contains(
         &text,
         &[
             "expected  a change of the row to the name of a bucket",
@@ -283,13 +286,13 @@ fn a_change_that_was_not_stored_or_not_made_is_noticed() {
         ],
     );
     let text = forged(|entries| entries[STEP_READ].step().1.kept = Replacement::Replaced(12));
-    assert_says(&text, &["expected  no change of the row"]);
+    assert_contains(&text, &["expected  no change of the row"]);
 }
 
 #[test]
-fn an_attempt_whose_driver_does_something_else_is_named() {
+fn driver_deviating_from_its_attempt_is_reported() {
     let text = forged(|entries| _ = entries[ATTEMPT].attempt().events.remove(2));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "a write of row `nphotos`",
@@ -299,7 +302,7 @@ fn an_attempt_whose_driver_does_something_else_is_named() {
     );
     let text =
         forged(|entries| entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Head)));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "expected  write the name",
@@ -308,23 +311,23 @@ fn an_attempt_whose_driver_does_something_else_is_named() {
     );
     let text =
         forged(|entries| entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Head)));
-    assert_says(&text, &["once", "to node 0000000000000008"]);
+    assert_contains(&text, &["once", "to node 0000000000000008"]);
     let text = forged(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events[5] = events[4].clone();
     });
-    assert_says(&text, &["a reply only to a request of that round"]);
+    assert_contains(&text, &["a reply only to a request of that round"]);
     let text = forged(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.push(Event::Told(Input::Patience, Step::Wait));
     });
-    assert_says(&text, &["there was ample time", "nothing after the end"]);
+    assert_contains(&text, &["straggler timeout", "nothing after the end"]);
 }
 
 #[test]
-fn an_attempt_that_asks_for_other_quorums_than_those_of_its_view_is_named() {
+fn attempt_with_quorums_outside_its_view_is_reported() {
     let text = forged(|entries| entries[ATTEMPT].attempt().sets = ReplicaSets::new(vec![vec![NODES[0]]]));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 4: a coordinator at node 0000000000000001",
@@ -336,7 +339,7 @@ fn an_attempt_that_asks_for_other_quorums_than_those_of_its_view_is_named() {
 }
 
 #[test]
-fn a_stamp_that_does_not_rise_and_a_step_that_is_not_the_attempts_are_named() {
+fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
     let text = forged(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(5);
@@ -344,7 +347,7 @@ fn a_stamp_that_does_not_rise_and_a_step_that_is_not_the_attempts_are_named() {
         events.push(Event::Told(Input::Reply(1, NODES[1], nack.clone()), Step::Wait));
         events[4] = Event::Told(Input::Reply(1, NODES[0], nack), Step::Wait);
     });
-    assert_says(
+    assert_contains(
         &text,
         &["rejected for 8.0007", "expected  retry above 8.0007", "recorded  wait"],
     );
@@ -356,12 +359,12 @@ fn a_stamp_that_does_not_rise_and_a_step_that_is_not_the_attempts_are_named() {
         events.push(Event::Told(Input::Patience, Step::Again { above: stamp(8) }));
         events.push(Event::Told(Input::Again(stamp(8)), Step::Wait));
     });
-    assert_says(&text, &["continue under 8.0007", "a stamp above 8.0007"]);
+    assert_contains(&text, &["continue under 8.0007", "a stamp above 8.0007"]);
 }
 
 #[test]
-fn a_crash_may_take_what_was_not_durable_and_nothing_else() {
-    let (mut entries, _) = honest();
+fn crash_may_lose_only_changes_that_were_not_durable() {
+    let (mut entries, _) = valid_trace();
     entries.truncate(SCAN);
     let again = |cell: &Cell<Row>| {
         let (read, _) = step(cell, &Request::Read(Fetch::Head), 0, 0);
@@ -371,35 +374,35 @@ fn a_crash_may_take_what_was_not_durable_and_nothing_else() {
     let (_, newer) = step(&durable, &Request::Write(value(6)), 10, 0);
     assert!(again(&durable).is_good() && again(&newer).is_good());
     let text = again(&Cell::default()).to_string();
-    assert_says(
+    assert_contains(
         &text,
         &[
             "as it was durable before the crash, or newer",
             "0000000002.trace, record 1",
         ],
     );
-    // A node that stopped in order has everything.
+    // After a clean shutdown, every change must survive.
     let closed: Vec<Entry> = entries.iter().cloned().chain([Entry::Record(Record::Closed)]).collect();
     let (read, _) = step(&durable, &Request::Read(Fetch::Head), 0, 0);
     let replayed = replay([part(1, &closed), part(2, &[opened(2, 0), read])]);
-    assert_says(&replayed.to_string(), &["as it was left"]);
+    assert_contains(&replayed.to_string(), &["as it was left"]);
 }
 
 #[test]
 fn gaps_are_counted_and_nothing_is_concluded_across_them() {
-    let (mut entries, _) = honest();
+    let (mut entries, _) = valid_trace();
     entries.truncate(SCAN);
     let (read, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 0);
     let mut with_loss = entries.clone();
     with_loss.extend([Entry::Record(Record::Lost(4)), read.clone()]);
     let replayed = one(&with_loss);
     assert!(replayed.is_good() && replayed.tally.lost == 4, "{replayed}");
-    // A part is missing, and then a whole life.
+    // One part is missing, or an entire run of the node.
     for (number, next) in [(2, opened(1, 2)), (3, opened(3, 0))] {
         let replayed = replay([part(1, &entries), part(number, &[next, read.clone()])]);
         assert!(replayed.is_good() && replayed.tally.gaps == 1, "{replayed}");
     }
-    // What was durable in a life before the gap says nothing of the lives behind it.
+    // Durable positions from before the gap do not apply to later runs.
     let (write, _) = step(&Cell::default(), &Request::Write(value(3)), 3, 0);
     let lives = [
         part(1, &entries),
@@ -408,7 +411,7 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     ];
     let replayed = replay(lives);
     assert!(replayed.is_good() && replayed.tally.gaps == 1, "{replayed}");
-    // Of a part there is a name and no more.
+    // A part contains at most a header.
     for length in 0..=MAGIC.len() {
         let mut begun = part(2, &[]);
         begun.bytes.truncate(length);
@@ -425,28 +428,28 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
 }
 
 #[test]
-fn what_is_no_trace_is_not_taken_for_one() {
-    let (entries, _) = honest();
+fn malformed_trace_is_rejected_without_panic() {
+    let (entries, _) = valid_trace();
     let whole = part(1, &entries);
     for at in (0..whole.bytes.len()).step_by(3) {
         let mut damaged = whole.clone();
         damaged.bytes[at] ^= 0x55;
-        // It may say anything, but must not panic.
+        // Any result is acceptable, but the replay must not panic.
         let _ = replay([damaged]).to_string();
     }
-    assert_says(
+    assert_contains(
         &one(&entries[1..]).to_string(),
         &["the first record must identify the node"],
     );
     let text = Part::named("a.trace".to_owned(), b"{}".to_vec());
-    assert_says(
+    assert_contains(
         &replay([text]).to_string(),
         &["a.trace, record 0", "must start with the trace header of this version"],
     );
     let text = forged(|entries| {
-        let far = Mention { value: 9, whole: true };
+        let far = ValueRef { value: 9, whole: true };
         let held = value(3);
         entries[STEP_READ].step().0.request = Request::Write(trace::accepted(&held, &mut |_| far));
     });
-    assert_says(&text, &["every value that a record mentions must be in it"]);
+    assert_contains(&text, &["every value that a record mentions must be in it"]);
 }

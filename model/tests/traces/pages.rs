@@ -1,8 +1,8 @@
-//! Listings and syncs, right and wrong.
+//! Valid and forged traces of listings and syncs.
 
 use super::*;
 
-/// A page of two rows, of which one replica lacks the second.
+/// A page of two rows, the second of which is missing on one replica.
 pub(super) fn listing() -> Entry {
     let view = knowledge().view(Partition(5));
     let sets = knowledge().replica_sets::<Sound>(Partition(5), view);
@@ -11,12 +11,12 @@ pub(super) fn listing() -> Entry {
         bound: None,
         gate: GateState::default(),
     };
-    let listing: Listing<RowKey, Row, Sound> = Listing::new(sets.clone(), Counted::All);
+    let listing: Listing<RowKey, Row, Sound> = Listing::new(sets.clone(), ReplyFilter::All);
     let run = ListingRun {
         partition: Partition(5),
         view,
         sets,
-        counted: Counted::All,
+        counted: ReplyFilter::All,
         from: b"n".to_vec(),
         to: b"o".to_vec(),
         limit: 2,
@@ -28,7 +28,7 @@ pub(super) fn listing() -> Entry {
     })
 }
 
-/// A sync that finds one row, on which all agree.
+/// A sync that finds one row, on which all sources agree.
 pub(super) fn sync() -> Entry {
     let sources = Sources::of::<Sound>(&knowledge(), NODES[0], Partition(5), layout::Health::Whole);
     let cell = Cell {
@@ -53,14 +53,14 @@ pub(super) fn sync() -> Entry {
 }
 
 #[test]
-fn a_listing_that_is_merged_or_asked_for_otherwise_is_named() {
+fn wrongly_merged_or_requested_listing_is_reported() {
     let text = forged(|entries| {
         let ListingEvent::Scanned(_, _, ListingStep::Done(page)) = &mut entries[LISTING].listing().events[4] else {
-            panic!("the second answer makes the page");
+            panic!("the second reply completes the page");
         };
         page.suspects.clear();
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 5: a listing from row `n` in partition 5 at node 0000000000000001",
@@ -70,34 +70,34 @@ fn a_listing_that_is_merged_or_asked_for_otherwise_is_named() {
         ],
     );
     let text = forged(|entries| _ = entries[LISTING].listing().events.remove(1));
-    assert_says(&text, &["node 0000000000000002 queried as well"]);
+    assert_contains(&text, &["node 0000000000000002 queried as well"]);
     let text = forged(|entries| {
         let events = &mut entries[LISTING].listing().events;
         events[4] = events[3].clone();
     });
-    assert_says(&text, &["replies only from queried nodes, and one from each"]);
+    assert_contains(&text, &["replies only from queried nodes, and one from each"]);
     let text = forged(|entries| {
         let ListingEvent::Scanned(_, page, _) = &mut entries[LISTING].listing().events[3] else {
-            panic!("the first answer");
+            panic!("this event is the first reply");
         };
         page.rows.reverse();
     });
-    assert_says(&text, &["rows in order, of the range"]);
-    let (mut entries, _) = honest();
+    assert_contains(&text, &["rows in order, of the range"]);
+    let (mut entries, _) = valid_trace();
     entries[LISTING].listing().events[4] = ListingEvent::LeftOut;
     let replayed = one(&entries);
     assert!(replayed.is_good() && replayed.tally.cut_off == 1, "{replayed}");
 }
 
 #[test]
-fn a_sync_that_copies_or_goes_on_otherwise_is_named() {
+fn wrong_sync_step_is_reported() {
     let text = forged(|entries| {
         let SyncEvent::Told(_, SyncStep::Copy(rows)) = &mut entries[SYNC].sync().events[3] else {
-            panic!("what was pulled is copied");
+            panic!("the sync copies the pulled rows");
         };
         rows[0].1.ballot = stamp(2);
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 6: a sync of partition 5 at node 0000000000000001",
@@ -107,7 +107,7 @@ fn a_sync_that_copies_or_goes_on_otherwise_is_named() {
         ],
     );
     let text = forged(|entries| _ = entries[SYNC].sync().events.remove(3));
-    assert_says(
+    assert_contains(
         &text,
         &["input     the rows are copied, except 0", "the floor raised first"],
     );
@@ -115,10 +115,10 @@ fn a_sync_that_copies_or_goes_on_otherwise_is_named() {
         let events = &mut entries[SYNC].sync().events;
         events[2] = events[1].clone();
     });
-    assert_says(&text, &["returns 1 rows in round 1, floor 1.0007", "and one from each"]);
+    assert_contains(&text, &["returns 1 rows in round 1, floor 1.0007", "and one from each"]);
     let text = forged(|entries| {
         let events = &mut entries[SYNC].sync().events;
         events.push(SyncEvent::Told(SyncInput::Patience, SyncStep::Wait));
     });
-    assert_says(&text, &["nothing after the end"]);
+    assert_contains(&text, &["nothing after the end"]);
 }

@@ -1,8 +1,8 @@
-//! Pages that replicas show, right and wrong.
+//! Valid and forged traces of the pages that replicas return.
 
 use super::*;
 
-/// A page with one row, which began to be read when the first write was durable.
+/// A page with one row, whose scan started when the first write was durable.
 fn page(cell: &Cell<Row>, from: &[u8], of: PageOf) -> Entry {
     let knowledge = knowledge();
     let view = knowledge.view(Partition(5));
@@ -16,7 +16,7 @@ fn page(cell: &Cell<Row>, from: &[u8], of: PageOf) -> Entry {
     Entry::Record(Record::Page(PageStep::read(at, from.to_vec(), 3, &cells, None, of)))
 }
 
-/// What a listing is shown.
+/// A page for a listing.
 pub(super) fn scan(cell: &Cell<Row>) -> Entry {
     let of = PageOf::Scan {
         to: b"o".to_vec(),
@@ -27,7 +27,7 @@ pub(super) fn scan(cell: &Cell<Row>) -> Entry {
     page(cell, b"n", of)
 }
 
-/// What a node that syncs is told.
+/// A page for a sync.
 pub(super) fn pull(cell: &Cell<Row>) -> Entry {
     let of = PageOf::Pull {
         extent: Extent::Everything,
@@ -37,16 +37,16 @@ pub(super) fn pull(cell: &Cell<Row>) -> Entry {
 }
 
 #[test]
-fn rows_that_a_page_leaves_out_or_shows_as_they_were_long_ago_are_named() {
+fn page_with_missing_or_stale_rows_is_reported() {
     let text = forged(|entries| {
         let page = entries[SCAN].page();
         page.cells.clear();
         let PageOf::Scan { told, .. } = &mut page.of else {
-            panic!("a scan")
+            panic!("the page belongs to a scan")
         };
         told.clear();
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 12: what node 0000000000000001 shows of partition 5 to a scan from row `n`",
@@ -56,7 +56,7 @@ fn rows_that_a_page_leaves_out_or_shows_as_they_were_long_ago_are_named() {
         ],
     );
     let text = forged(|entries| entries[PULL].page().cells.clear());
-    assert_says(
+    assert_contains(
         &text,
         &["record 13: what", "to a pull from row ``", "it is not among the rows"],
     );
@@ -65,19 +65,19 @@ fn rows_that_a_page_leaves_out_or_shows_as_they_were_long_ago_are_named() {
         pull(&cell)
     };
     let text = forged(|entries| entries[PULL] = held(2));
-    assert_says(
+    assert_contains(
         &text,
         &["or newer, where row `nphotos` was", "recorded  held under 2.0007"],
     );
-    // As it was when the page began to be read, and newer than what is recorded yet.
+    // The row may be as it was when the scan started, or newer than any recorded state.
     for time in [3, 9] {
-        let (mut entries, _) = honest();
+        let (mut entries, _) = valid_trace();
         entries[PULL] = held(time);
         let replayed = one(&entries);
         assert!(replayed.is_good(), "{replayed}");
     }
-    // What was not durable when it began need not be there.
-    let (mut entries, _) = honest();
+    // A row that was not durable when the scan started may be absent.
+    let (mut entries, _) = valid_trace();
     entries[PULL].page().durable = 9;
     entries[PULL].page().cells.clear();
     let replayed = one(&entries);
@@ -85,13 +85,13 @@ fn rows_that_a_page_leaves_out_or_shows_as_they_were_long_ago_are_named() {
 }
 
 #[test]
-fn a_tombstone_that_is_not_shown_is_below_the_floor() {
+fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
     let deletion = Accepted {
         content: Content::Tombstone,
         ..value(5)
     };
     let shown = |floor| {
-        let (mut entries, left) = honest();
+        let (mut entries, left) = valid_trace();
         let (deleted, _) = step(&left, &Request::Write(deletion.clone()), 12, 12);
         let mut page = pull(&left);
         page.page().cells.clear();
@@ -104,7 +104,7 @@ fn a_tombstone_that_is_not_shown_is_below_the_floor() {
         one(&entries)
     };
     assert!(shown(5).is_good());
-    assert_says(
+    assert_contains(
         &shown(4).to_string(),
         &[
             "expected  the tombstone, or a floor of at least 5.0007",
@@ -114,25 +114,25 @@ fn a_tombstone_that_is_not_shown_is_below_the_floor() {
 }
 
 #[test]
-fn a_page_that_is_not_what_was_asked_for_or_told_is_named() {
+fn page_that_differs_from_its_request_or_reply_is_reported() {
     let text = forged(|entries| entries[SCAN].page().limit = 0);
-    assert_says(&text, &["rows in order, of the range that was requested"]);
+    assert_contains(&text, &["rows in order, of the range that was requested"]);
     let text = forged(|entries| entries[PULL].page().from = b"o".to_vec());
-    assert_says(&text, &["rows in order, of the range that was requested"]);
+    assert_contains(&text, &["rows in order, of the range that was requested"]);
     let text = forged(|entries| {
         entries[PULL].page().of = PageOf::Pull {
             extent: Extent::Leaves(LeafSet::default()),
             floor: stamp(1),
         };
     });
-    assert_says(&text, &["rows of the requested leaves", "recorded  row `nphotos`"]);
+    assert_contains(&text, &["rows of the requested leaves", "recorded  row `nphotos`"]);
     let text = forged(|entries| {
         let PageOf::Scan { told, .. } = &mut entries[SCAN].page().of else {
-            panic!("a scan")
+            panic!("the page belongs to a scan")
         };
         told.clear();
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "expected  rows under [4.0007] reported",
@@ -140,7 +140,7 @@ fn a_page_that_is_not_what_was_asked_for_or_told_is_named() {
         ],
     );
     let text = forged(|entries| entries[SCAN].page().shown.asked = View::default());
-    assert_says(
+    assert_contains(
         &text,
         &[
             "epoch fencing of partition 5",
@@ -150,13 +150,13 @@ fn a_page_that_is_not_what_was_asked_for_or_told_is_named() {
 }
 
 #[test]
-fn a_gate_that_a_scan_sees_as_it_was_long_ago_is_named() {
+fn scan_with_a_stale_gate_is_reported() {
     let gate = |gate, time| Accepted {
         content: Content::Value(Row::Gate(gate)),
         ..value(time)
     };
     let seen = |state: GateState| {
-        let (mut entries, _) = honest();
+        let (mut entries, _) = valid_trace();
         let (closed, _) = step(&Cell::default(), &Request::Write(gate(Gate::Closed, 6)), 10, 10);
         let mut scan = entries[SCAN].clone();
         if let PageOf::Scan { gate_key, gate, .. } = &mut scan.page().of {
@@ -175,14 +175,14 @@ fn a_gate_that_a_scan_sees_as_it_was_long_ago_is_named() {
         ballot: stamp(6),
     };
     assert!(seen(closed).is_good());
-    assert_says(
+    assert_contains(
         &seen(GateState::default()).to_string(),
         &["the gate Closed under 6.0007, or newer", "recorded  another gate"],
     );
 }
 
 #[test]
-fn a_sync_that_is_told_rows_of_other_leaves_is_named() {
+fn sync_receiving_rows_of_other_leaves_is_reported() {
     let text = forged(|entries| entries[SYNC].sync().extent = Extent::Leaves(LeafSet::default()));
-    assert_says(&text, &["rows of the leaves being synced"]);
+    assert_contains(&text, &["rows of the leaves being synced"]);
 }

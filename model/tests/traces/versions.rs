@@ -92,5 +92,5 @@ fn sync_of_an_entering_node_must_store_its_gates() {
         };
         *step = SyncStep::Raise(stamp(1));
     });
-    assert_says(&text, &["expected  copy 1 rows", "recorded  raise the floor"]);
+    assert_contains(&text, &["expected  copy 1 rows", "recorded  raise the floor"]);
 }

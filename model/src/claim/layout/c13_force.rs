@@ -1,4 +1,4 @@
-//! C13: layouts that are forced because nodes are lost.
+//! C13: forced layouts after the permanent loss of nodes.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
@@ -7,7 +7,7 @@ use super::c6_transition::transit;
 use super::c13_recovery;
 use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::exception::Exception;
-use crate::worlds::rows::search::drain::it_moves_on;
+use crate::worlds::rows::search::drain::transition_finishes;
 use crate::worlds::rows::{State, World};
 
 pub(crate) fn claim() -> Claim {
@@ -29,8 +29,8 @@ fn rows() -> Claim {
              its surviving objects, versions, locks and K2V items are readable and are not deleted.",
         source: "own; Vertical Paxos (Lamport, Malkhi, Zhou 2009) for decreed configurations",
         sizes: vec![
-            Size::small("W;R", "ABC, then A, B and C lost", 1_319, alone).took(0),
-            Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, alone).took(1),
+            Size::small("W;R", "ABC, then A, B and C lost", 1_319, sole_survivor).took(0),
+            Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, sole_survivor).took(1),
             Size::small("W|INM", "A, then B, A lost", 980, nothing_left).took(0),
             Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half).took(2),
             Size::walk("W|INM|R", "ABC, then ADE, B and C lost", 3_000, 79_263, replaced).took(2),
@@ -42,7 +42,7 @@ fn rows() -> Claim {
                 "ABC, then ADE, then DEF, B and C lost",
                 3_000,
                 131_252,
-                goes_on,
+                further_transition,
             )
             .took(3),
             Size::walk(
@@ -54,9 +54,9 @@ fn rows() -> Claim {
             )
             .took(2),
             Size::walk("W|INM", "ABC, then ADE, B and C lost, it moves on", 400, 9_249, moving).took(3),
-            Size::hunt("W;R", "A, then B, then C, B lost", retired).expects(Exception::ForceDuringTransition),
-            Size::hunt("W;R", "ABC, then A, B and C lost", alone).expects(Exception::RunningLostNodes),
-            Size::near("W|R", "ABCD, then AB, C and D lost", half),
+            Size::breadth_first("W;R", "A, then B, then C, B lost", retired).expects(Exception::ForceDuringTransition),
+            Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),
+            Size::long_breadth_first("W|R", "ABCD, then AB, C and D lost", half),
             Size::long_walk(
                 "W|INM|RR",
                 "ABC, then ADE, B and C lost, many walks",
@@ -76,36 +76,36 @@ fn rows() -> Claim {
         mutants: vec![
             Mutant::rule(
                 Flaw::ForcedMajorityOfLeft,
-                Size::chase("W", "ABCDE, then ABF, D and E lost", five_new),
+                Size::deep_walk("W", "ABCDE, then ABF, D and E lost", five_new),
             ),
             Mutant::rule(
                 Flaw::ForcedAsksOne,
-                Size::chase("W", "ABCD, then ABE, C and D lost", two_left),
+                Size::deep_walk("W", "ABCD, then ABE, C and D lost", two_left),
             ),
             Mutant::rule(
                 Flaw::ForcedSkipsLeft,
-                Size::chase("W", "ABC, then ADE, B and C lost", replaced),
+                Size::deep_walk("W", "ABC, then ADE, B and C lost", replaced),
             ),
             Mutant::rule(
                 Flaw::ForcedWaitsForLost,
-                Size::chase("W", "ABC, then ADE, B and C lost, it moves on", moving),
+                Size::deep_walk("W", "ABC, then ADE, B and C lost, it moves on", moving),
             ),
             Mutant::rule(
                 Flaw::ForcedRetiresOnFew,
-                Size::chase("W", "A, then BCD, then E, C and D lost", mid_transition),
+                Size::deep_walk("W", "A, then BCD, then E, C and D lost", mid_transition),
             ),
             Mutant::named(
                 "write-back-follows-force",
                 "a read starts again under a forced layout, so that it restores no value that only lost nodes held",
                 Flaw::WriteBackFollowsMove,
-                Size::chase("W;R|R", "ABC, then A, B and C lost", alone),
+                Size::deep_walk("W;R|R", "ABC, then A, B and C lost", sole_survivor),
             ),
             Mutant::named(
                 "forced-does-not-wedge",
                 "the surviving nodes adopt the view of the forced layout before they reply, so that they complete no \
                  operation under an older view",
                 Flaw::PullDoesNotWedge,
-                Size::chase("W", "ABC, then ABD, C lost", minority),
+                Size::deep_walk("W", "ABC, then ABD, C lost", minority),
             ),
         ],
     }
@@ -125,7 +125,7 @@ fn is_forced(world: &World, state: &State) -> bool {
     world.force.as_ref().is_some_and(|force| state.decided >= force.layout)
 }
 
-fn alone(world: &mut World) {
+fn sole_survivor(world: &mut World) {
     force(world, &[&[0, 1, 2], &[0]], &[1, 2]);
 }
 
@@ -157,7 +157,7 @@ fn five_new(world: &mut World) {
     force(world, &[&[0, 1, 2, 3, 4], &[0, 1, 5]], &[3, 4]);
 }
 
-fn goes_on(world: &mut World) {
+fn further_transition(world: &mut World) {
     force(world, &[&[0, 1, 2], &[0, 3, 4], &[3, 4, 5]], &[1, 2]);
 }
 
@@ -172,5 +172,5 @@ fn retired(world: &mut World) {
 fn moving(world: &mut World) {
     replaced(world);
     world.mode = trellis_spec::register::WriteMode::Available;
-    world.claims.push(Property::always("it moves on", it_moves_on));
+    world.claims.push(Property::always("it moves on", transition_finishes));
 }

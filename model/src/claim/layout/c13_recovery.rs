@@ -4,7 +4,7 @@
 use trellis_spec::flaw::Flaw;
 
 use crate::claim::shards::large;
-use crate::claim::{Effort, Mutant, Particulars, Size};
+use crate::claim::{Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::recovery::Setup;
 
@@ -104,7 +104,7 @@ fn size(script: &'static str, about: &'static str, setup: Setup, search: Search)
         script,
         about,
         replicas: 3,
-        particulars: Particulars::Recovery(setup),
+        particulars: WorldConfig::Recovery(setup),
         search,
         unique: None,
         took_s: None,

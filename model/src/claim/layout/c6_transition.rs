@@ -4,14 +4,14 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
 use crate::worlds::rows::search::invariant;
-use crate::worlds::rows::{Clocks, Comparing, Entropy, Settlers, State, World};
+use crate::worlds::rows::{AntiEntropy, Clocks, Comparing, Settlers, State, World};
 use crate::worlds::rules::without;
 
-/// Where nodes stay, and where all but one go.
+/// A transition that replaces one of three nodes. `EXCHANGE` replaces two.
 pub(crate) const OVERLAP: [&[u8]; 2] = [&[0, 1, 2], &[1, 2, 3]];
 pub(crate) const EXCHANGE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
 
@@ -29,8 +29,8 @@ pub(crate) fn claim() -> Claim {
             Size::walk("W|INM|R", "ABC, then BCD, three stamps each", 3_000, 177_686, contended).took(4),
             Size::walk("W|INM|RR", "ABC, then ADE", 3_000, 185_578, exchange).took(3),
             Size::walk("W|INM|R", "ABC, then DEF", 1_500, 93_084, all_new).took(2),
-            Size::walk("INM|IM|R", "AB, then BCD", 3_000, 133_959, more_copies).took(2),
-            Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, fewer_copies).took(1),
+            Size::walk("INM|IM|R", "AB, then BCD", 3_000, 133_959, more_replicas).took(2),
+            Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, fewer_replicas).took(1),
             Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 199_349, three).took(3),
             Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_858, there_and_back).took(2),
             Size::large("INM", "A, then AB, syncs compare first", 572_005, |world| {
@@ -70,9 +70,9 @@ pub(crate) fn claim() -> Claim {
             .took(69),
             Size::long_strides("W|INM", "AB, then BC, in strides", None, two),
             Size::long_strides("INM|R", "AB, then BC, in strides", None, two),
-            Size::long_strides("W;R", "ABC, then BCD, in strides", None, calm_overlap),
-            Size::long_strides("W;R", "ABC, then ADE, in strides", None, calm_exchange),
-            Size::near("W|INM", "ABC, then BCD", overlap).took(161),
+            Size::long_strides("W;R", "ABC, then BCD, in strides", None, overlap_one_settler),
+            Size::long_strides("W;R", "ABC, then ADE, in strides", None, exchange_one_settler),
+            Size::long_breadth_first("W|INM", "ABC, then BCD", overlap).took(161),
             Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", 2_347_609, |world| {
                 available(world, overlap)
             })
@@ -82,34 +82,43 @@ pub(crate) fn claim() -> Claim {
             Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", 2_461_008, there_and_back).took(62),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::ServesOlderLo, Size::hunt("W|R", "A, then B", plain)),
-            Mutant::rule(Flaw::AnswersKeptAcrossViews, Size::hunt("W|R", "A, then B", plain)),
-            Mutant::rule(Flaw::ReadOfOldest, Size::hunt("W;R", "A, then B", plain)),
+            Mutant::rule(
+                Flaw::ServesOlderLo,
+                Size::breadth_first("W|R", "A, then B", results_only),
+            ),
+            Mutant::rule(
+                Flaw::AnswersKeptAcrossViews,
+                Size::breadth_first("W|R", "A, then B", results_only),
+            ),
+            Mutant::rule(
+                Flaw::ReadOfOldest,
+                Size::breadth_first("W;R", "A, then B", results_only),
+            ),
             Mutant::rule(
                 Flaw::ProposalKeptAcrossViews,
-                Size::hunt("W|INM;R", "A, then B, syncs copy below promises", careless),
+                Size::breadth_first("W|INM;R", "A, then B, syncs copy below promises", syncs_ignore_promises),
             ),
-            Mutant::rule(Flaw::SyncJoins, Size::chase("W|INM|R", "ABC, then BCD", overlap)),
+            Mutant::rule(Flaw::SyncJoins, Size::deep_walk("W|INM|R", "ABC, then BCD", overlap)),
             Mutant::rule(
                 Flaw::SyncIgnoresPromises,
-                Size::chase("W|INM|RR", "ABC, then BCD", overlap),
+                Size::deep_walk("W|INM|RR", "ABC, then BCD", overlap),
             ),
             Mutant::rule(
                 Flaw::ComparedWithoutPromises,
-                Size::chase("W|INM|RR", "ABC, then BCD, syncs compare first", |world| {
+                Size::deep_walk("W|INM|RR", "ABC, then BCD, syncs compare first", |world| {
                     compared(world, overlap)
                 }),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "departed-node-pushes",
                 "a departed node pushes rows only through epoch fencing and with the guards of a write-back",
-                Size::chase("W|INM;R", "ABC, then BCD, replicas join rows", raw),
+                Size::deep_walk("W|INM;R", "ABC, then BCD, replicas join rows", raw),
             ),
         ],
     }
 }
 
-/// A world in which these layouts follow each other, with the invariants of layouts.
+/// Configures a sequence of layouts, and adds the layout invariants.
 pub(crate) fn transit(world: &mut World, layouts: &[&[u8]]) {
     world.mode = WriteMode::Strict;
     world.clocks = Clocks::InOrder;
@@ -120,14 +129,14 @@ pub(crate) fn transit(world: &mut World, layouts: &[&[u8]]) {
         Property::always("I4", invariant::every_new_owner_holds_what_an_old_one_dropped),
         Property::always("I5", invariant::one_ballot_one_value),
         Property::always("I6", invariant::promises_are_kept),
-        Property::sometimes("the last layout alone is active", last_alone),
+        Property::sometimes("the last layout alone is active", only_last_is_active),
         Property::sometimes("a write was acknowledged", |_, state| {
-            told(state, |outcome| *outcome == Outcome::Wrote)
+            any_outcome(state, |outcome| *outcome == Outcome::Wrote)
         }),
     ];
 }
 
-fn last_alone(world: &World, state: &State) -> bool {
+fn only_last_is_active(world: &World, state: &State) -> bool {
     let last = world.layouts.len() as u64;
     state.columns.iter().any(|column| column.seat.view.lo.0 == last)
 }
@@ -140,7 +149,7 @@ pub(crate) fn one_more(world: &mut World) {
     transit(world, &[&[0], &[0, 1]]);
 }
 
-/// The same where syncs find out what they need not pull.
+/// Applies `set`, and makes syncs compare digests to skip the rows that they already have.
 pub(crate) fn compared(world: &mut World, set: fn(&mut World)) {
     set(world);
     world.comparing = Comparing::First;
@@ -155,21 +164,21 @@ pub(crate) fn overlap(world: &mut World) {
     transit(world, &OVERLAP);
 }
 
-/// One node settles at a time.
-pub(crate) fn calm_overlap(world: &mut World) {
+/// Only one node settles a row at a time.
+pub(crate) fn overlap_one_settler(world: &mut World) {
     overlap(world);
     world.settlers = Settlers::OneAtATime;
 }
 
-/// Only what clients are told.
-fn plain(world: &mut World) {
+/// Checks only the results that clients see, without the layout invariants.
+fn results_only(world: &mut World) {
     one(world);
     world.claims.clear();
 }
 
-/// Promises are not settled away by syncs, so that what relies on them has to ask again.
-fn careless(world: &mut World) {
-    plain(world);
+/// Syncs do not settle rows with open promises, so a proposal is safe only if it prepares again in the new view.
+fn syncs_ignore_promises(world: &mut World) {
+    results_only(world);
     world.protocol = without(Flaw::SyncIgnoresPromises);
 }
 
@@ -177,7 +186,7 @@ pub(crate) fn exchange(world: &mut World) {
     transit(world, &EXCHANGE);
 }
 
-pub(crate) fn calm_exchange(world: &mut World) {
+pub(crate) fn exchange_one_settler(world: &mut World) {
     exchange(world);
     world.settlers = Settlers::OneAtATime;
 }
@@ -186,11 +195,11 @@ fn all_new(world: &mut World) {
     transit(world, &[&[0, 1, 2], &[3, 4, 5]]);
 }
 
-fn more_copies(world: &mut World) {
+fn more_replicas(world: &mut World) {
     transit(world, &[&[0, 1], &[1, 2, 3]]);
 }
 
-fn fewer_copies(world: &mut World) {
+fn fewer_replicas(world: &mut World) {
     transit(world, &[&[0, 1, 2], &[0, 1]]);
 }
 
@@ -207,17 +216,18 @@ fn contended(world: &mut World) {
     world.retries = 2;
 }
 
-/// The same where unconditional writes that meet something newer try again, as nodes let them by default.
+/// Applies `set` in available mode, the nodes' default, in which an unconditional write retries if it meets a newer
+/// stamp.
 pub(crate) fn available(world: &mut World, set: fn(&mut World)) {
     set(world);
     world.mode = WriteMode::Available;
     world.claims.push(Property::sometimes(
         "a write tried again, and was acknowledged",
-        tried_again,
+        has_retried,
     ));
 }
 
-fn tried_again(world: &World, state: &State) -> bool {
+fn has_retried(world: &World, state: &State) -> bool {
     let entries = world.entries(state);
     let mut writes = entries
         .iter()
@@ -227,5 +237,5 @@ fn tried_again(world: &World, state: &State) -> bool {
 
 fn raw(world: &mut World) {
     overlap(world);
-    world.entropy = Entropy::Raw;
+    world.entropy = AntiEntropy::Raw;
 }

@@ -3,7 +3,7 @@
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::World;
 
@@ -15,12 +15,12 @@ pub(crate) fn claim() -> Claim {
         source: "Paxos (Lamport 2001)",
         sizes: vec![
             Size::small("ELECT|ELECT", "in every order of clocks", 91_592, candidates).took(2),
-            Size::near("ELECT|ELECT;R", "in every order of clocks", candidates),
-            Size::five("ELECT|ELECT|ELECT", "random walks", candidates),
+            Size::long_breadth_first("ELECT|ELECT;R", "in every order of clocks", candidates),
+            Size::five_replicas("ELECT|ELECT|ELECT", "random walks", candidates),
         ],
         mutants: vec![Mutant::rule(
             Flaw::ElectionOverwrites,
-            Size::hunt("ELECT|ELECT", "in every order of clocks", candidates),
+            Size::breadth_first("ELECT|ELECT", "in every order of clocks", candidates),
         )],
     }
 }
@@ -28,10 +28,10 @@ pub(crate) fn claim() -> Claim {
 fn candidates(world: &mut World) {
     world.claims = vec![
         Property::sometimes("a candidate was elected", |_, state| {
-            told(state, |outcome| *outcome == Outcome::Wrote)
+            any_outcome(state, |outcome| *outcome == Outcome::Wrote)
         }),
         Property::sometimes("a candidate lost", |_, state| {
-            told(state, |outcome| matches!(outcome, Outcome::Refused(_)))
+            any_outcome(state, |outcome| matches!(outcome, Outcome::Refused(_)))
         }),
     ];
 }

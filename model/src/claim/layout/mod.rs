@@ -1,8 +1,8 @@
-//! Claims about layouts: how they are elected, follow each other, and are forced.
+//! Claims about the election of layouts, transitions between them, and forced layouts.
 
 pub(super) mod c13_force;
 mod c13_recovery;
 pub(super) mod c6_transition;
-pub(super) mod c7_copies;
-pub(super) mod c8_moves_on;
+pub(super) mod c7_replicas;
+pub(super) mod c8_liveness;
 pub(super) mod elect;

@@ -1,10 +1,10 @@
-//! C1: what was acknowledged is read.
+//! C1: a read returns the last acknowledged write or a later one.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Witness, World};
 
@@ -21,11 +21,11 @@ pub(crate) fn claim() -> Claim {
             Size::large("W|W|R", "available", 1_424_448, available),
             Size::large("W;R|W;R", "strict", 453_052, strict).took(7),
             Size::large("W;R|W;R", "available", 6_191_059, available),
-            Size::five("W|W|RR", "available", available),
+            Size::five_replicas("W|W|RR", "available", available),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::WriteBelowQuorum, Size::hunt("W|R", "strict", strict)),
-            Mutant::rule(Flaw::ReadBelowQuorum, Size::hunt("W|R", "strict", strict)),
+            Mutant::rule(Flaw::WriteBelowQuorum, Size::breadth_first("W|R", "strict", strict)),
+            Mutant::rule(Flaw::ReadBelowQuorum, Size::breadth_first("W|R", "strict", strict)),
         ],
     }
 }
@@ -38,6 +38,6 @@ fn strict(world: &mut World) {
 fn available(world: &mut World) {
     world.witness = Witness::AfterWrites;
     world.claims = vec![Property::sometimes("a read found a write", |_, state| {
-        told(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
     })];
 }

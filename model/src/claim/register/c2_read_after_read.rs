@@ -1,4 +1,4 @@
-//! C2: what was read is not unread.
+//! C2: a read never returns an older value than an earlier read did.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
@@ -18,12 +18,15 @@ pub(crate) fn claim() -> Claim {
             Size::large("W;RR|W", "strict", 299_215, strict).took(4),
             Size::large("W|W|RR", "strict, clocks in order", 2_142_115, ordered),
             Size::large("W|W|RR", "strict", 4_284_230, strict),
-            Size::near("W|W|RR", "available, clocks in order", ordered_available),
-            Size::near("W|INM|RR", "strict, clocks in order", ordered),
+            Size::long_breadth_first("W|W|RR", "available, clocks in order", ordered_available),
+            Size::long_breadth_first("W|INM|RR", "strict, clocks in order", ordered),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::NoWriteBack, Size::hunt("W|RR", "strict", strict)),
-            Mutant::rule(Flaw::WriteBackBelowQuorum, Size::hunt("W|RR", "strict", strict)),
+            Mutant::rule(Flaw::NoWriteBack, Size::breadth_first("W|RR", "strict", strict)),
+            Mutant::rule(
+                Flaw::WriteBackBelowQuorum,
+                Size::breadth_first("W|RR", "strict", strict),
+            ),
         ],
     }
 }

@@ -4,7 +4,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::exception::Exception;
 use crate::worlds::rows::{Clocks, Deadlines, Resend, Stamps, World};
@@ -21,22 +21,22 @@ pub(crate) fn claim() -> Claim {
             Size::small("W|RR", "available, answers repeated", 757, resent).took(0),
             Size::small("W;R|W", "available", 86_184, available).took(1),
             Size::small("W;W|R", "available", 29_901, available).took(0),
-            Size::hunt("W|R;W;R", "available", ordered_available).expects(Exception::RepeatedPut),
+            Size::breadth_first("W|R;W;R", "available", ordered_available).expects(Exception::RepeatedPut),
             Size::large("W|W|R", "available", 1_424_381, available),
             Size::large("W|W|RR", "strict", 4_276_552, strict),
-            Size::near("W|W|RR", "available, clocks in order", ordered_available),
-            Size::five("W|W|RR", "available", available),
+            Size::long_breadth_first("W|W|RR", "available, clocks in order", ordered_available),
+            Size::five_replicas("W|W|RR", "available", available),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::StrictWriteRetries,
-                Size::hunt("W|R;W;R", "strict, clocks in order", ordered),
+                Size::breadth_first("W|R;W;R", "strict, clocks in order", ordered),
             ),
-            Mutant::rule(Flaw::GoesBack, Size::hunt("W|W|R", "strict", strict)),
-            Mutant::around(
+            Mutant::rule(Flaw::GoesBack, Size::breadth_first("W|W|R", "strict", strict)),
+            Mutant::configured(
                 "stamp-reused",
                 "a stamp is never used for two attempts, even if a process restarts",
-                Size::hunt("W;W|RR", "strict", reused),
+                Size::breadth_first("W;W|RR", "strict", reused),
             ),
         ],
     }
@@ -44,7 +44,7 @@ pub(crate) fn claim() -> Claim {
 
 fn available(world: &mut World) {
     world.claims = vec![Property::sometimes("a read found a write", |_, state| {
-        told(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Found(Some(_))))
     })];
 }
 

@@ -4,9 +4,9 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
-use crate::worlds::rows::{Clocks, Entropy, Restamp, World};
+use crate::worlds::rows::{AntiEntropy, Clocks, Restamp, World};
 
 pub(crate) fn claim() -> Claim {
     Claim {
@@ -17,7 +17,13 @@ pub(crate) fn claim() -> Claim {
              docs/design/register.md",
         sizes: vec![
             Size::small("W|INM", "available", 11_693, available).took(0),
-            Size::small("W|INM", "available, stamps of retries close or far", 43_364, leaping).took(1),
+            Size::small(
+                "W|INM",
+                "available, stamps of retries close or far",
+                43_364,
+                close_or_far_stamps,
+            )
+            .took(1),
             Size::small("INM|R", "answers repeated", 734, resent).took(0),
             Size::walk("W|IM|R", "strict, clocks in order, walks", 3_000, 36_930, ordered).took(0),
             Size::walk(
@@ -31,36 +37,36 @@ pub(crate) fn claim() -> Claim {
             Size::large("W|IM|R", "strict, clocks in order", 803_009, ordered).took(16),
             Size::large("W;R|IM", "available, clocks in order", 303_888, ordered_available).took(6),
             Size::large("W;RR|IM", "available, clocks in order", 7_741_012, ordered_available),
-            Size::near("W|INM|R", "strict", strict),
-            Size::near("W|IM|R", "strict", strict),
-            Size::near("W|IM|R", "available, clocks in order", ordered_available),
-            Size::near("W|INM|R", "available, clocks in order", ordered_available),
-            Size::near("W|INM|RR", "strict, clocks in order", ordered),
-            Size::near(
+            Size::long_breadth_first("W|INM|R", "strict", strict),
+            Size::long_breadth_first("W|IM|R", "strict", strict),
+            Size::long_breadth_first("W|IM|R", "available, clocks in order", ordered_available),
+            Size::long_breadth_first("W|INM|R", "available, clocks in order", ordered_available),
+            Size::long_breadth_first("W|INM|RR", "strict, clocks in order", ordered),
+            Size::long_breadth_first(
                 "W|INM|R",
                 "strict, clocks in order, replicas repair each other",
                 guarded,
             ),
-            Size::near("DEL|INM|R", "strict", strict),
-            Size::five("W|INM|RR", "available", available),
+            Size::long_breadth_first("DEL|INM|R", "strict", strict),
+            Size::five_replicas("W|INM|RR", "available", available),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::WriteIgnoresPromise,
-                Size::hunt("W|INM|R", "strict, clocks in order", ordered),
+                Size::breadth_first("W|INM|R", "strict, clocks in order", ordered),
             ),
             Mutant::rule(
                 Flaw::WriteBackIgnoresPromise,
-                Size::chase("W|INM|RR", "strict, clocks in order", ordered),
+                Size::deep_walk("W|INM|RR", "strict, clocks in order", ordered),
             ),
             Mutant::rule(
                 Flaw::EarlierMajorityCounts,
-                Size::chase("W;RR|IM", "available, replicas not sorted", unsorted),
+                Size::deep_walk("W;RR|IM", "available, replicas not sorted", unsorted),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "raw-join",
                 "replicas repair each other under the guard of every write-back",
-                Size::hunt("W|INM|R", "strict, clocks in order, raw join", raw),
+                Size::breadth_first("W|INM|R", "strict, clocks in order, raw join", raw),
             ),
         ],
     }
@@ -68,7 +74,7 @@ pub(crate) fn claim() -> Claim {
 
 fn available(world: &mut World) {
     world.claims = vec![Property::sometimes("a conditional write took effect", |_, state| {
-        told(state, |outcome| *outcome == Outcome::Wrote)
+        any_outcome(state, |outcome| *outcome == Outcome::Wrote)
     })];
 }
 
@@ -92,7 +98,7 @@ fn unsorted(world: &mut World) {
     world.sorted = false;
 }
 
-fn leaping(world: &mut World) {
+fn close_or_far_stamps(world: &mut World) {
     available(world);
     world.restamp = Restamp::CloseOrFar;
 }
@@ -104,10 +110,10 @@ fn resent(world: &mut World) {
 
 fn guarded(world: &mut World) {
     ordered(world);
-    world.entropy = Entropy::Guarded;
+    world.entropy = AntiEntropy::Guarded;
 }
 
 fn raw(world: &mut World) {
     ordered(world);
-    world.entropy = Entropy::Raw;
+    world.entropy = AntiEntropy::Raw;
 }

@@ -86,7 +86,8 @@ impl<'a> Run<'a> {
             chosen = holds.then(|| evaluator.bindings.clone());
             holds
         });
-        // If no values fit, a false guard that does not need them is the more useful explanation.
+        // If no values satisfy the `let` conditions, a false guard that does not need them is the more useful
+        // explanation.
         let is_chosen = chosen.is_some();
         evaluator.bindings = chosen.unwrap_or_else(|| given.to_vec());
         let is_closed = |guard: &&Named| is_chosen || guard.formula.free().iter().all(|free| !open.contains(free));

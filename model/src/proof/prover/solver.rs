@@ -21,7 +21,7 @@ pub(super) enum Solver {
 pub(super) enum Answer {
     Satisfiable,
     Unsatisfiable,
-    /// The solver gave up, or reached its time limit.
+    /// The solver could not decide the query, or reached its time limit.
     Unknown,
 }
 
@@ -57,7 +57,7 @@ impl Session {
         let input = self.child.stdin.as_mut().expect("the input is piped");
         let request = serde_json::to_string(query)? + "\n";
         let mut line = String::new();
-        // A broken pipe must not be passed on, because the caller would take it for the end of its own output.
+        // Do not propagate a broken pipe, because the caller would treat it as the closing of its own output.
         if input.write_all(request.as_bytes()).is_ok() {
             self.answers.read_line(&mut line)?;
         }

@@ -10,14 +10,14 @@ use trellis_spec::register::Accepted;
 use trellis_spec::stamp::Stamp;
 
 use super::instance::{Instance, Nodes, Purpose, Reply, Round, encode, show};
-use crate::operations::value::Cargo;
+use crate::operations::value::RowValue;
 use crate::proof::logic::{Rejection, Run, Sort, Structure, System, Variable};
 use crate::worlds::rows::World;
 
 /// A transition of the code that the abstract system does not allow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What is violated: `ACTION.GUARD` for a guard, and a description otherwise.
+    /// The violated rule: `ACTION.GUARD` for a guard, and a description otherwise.
     pub rule: String,
     /// The abstract step or the state in which it is violated.
     pub detail: String,
@@ -92,7 +92,7 @@ impl<'a> Execution<'a> {
         Ok(round)
     }
 
-    pub(super) fn take(&mut self, node: u64, value: &Accepted<Cargo>) -> Checked {
+    pub(super) fn take(&mut self, node: u64, value: &Accepted<RowValue>) -> Checked {
         let stamp = encode(value.ballot);
         if !self.instance.add_value(value) {
             return Err(Violation {
@@ -118,8 +118,8 @@ impl<'a> Execution<'a> {
         self.step("answer", &parameters)
     }
 
-    /// Confirms a stamp with the nodes that showed it. If those are too few, all replies are passed instead, so that the
-    /// violated guard distinguishes missing replies from replies that disagree.
+    /// Confirms a stamp with the nodes that reported it. If those are too few, all replies are passed instead, so that
+    /// the violated guard distinguishes missing replies from replies that disagree.
     pub(super) fn confirm(&mut self, round: usize, stamp: Stamp) -> Checked {
         let of = self.round(round);
         let mut nodes = of.senders(|reply| reply.stamp == stamp);
@@ -130,7 +130,8 @@ impl<'a> Execution<'a> {
         self.step("confirm", &[("r", round as u64), ("q", nodes), ("s", encode(stamp))])
     }
 
-    /// Takes `stamp` for the newest one in the replies of `nodes`, unless the round has been judged already.
+    /// Takes the abstract step `judge`, with `stamp` as the newest stamp in the replies of `nodes`. Does nothing if the
+    /// round has already taken that step.
     pub(super) fn judge(&mut self, round: usize, nodes: Nodes, stamp: Stamp) -> Checked {
         let of = self.round(round);
         if of.sources.is_some() {
@@ -145,7 +146,7 @@ impl<'a> Execution<'a> {
     }
 
     /// Proposes a value. Its base is the reply that the value repeats, or that it names as its base.
-    pub(super) fn propose(&mut self, round: usize, value: &Accepted<Cargo>) -> Checked {
+    pub(super) fn propose(&mut self, round: usize, value: &Accepted<RowValue>) -> Checked {
         let of = self.round(round);
         if of.ballot != value.ballot {
             return Err(Violation {
@@ -153,7 +154,7 @@ impl<'a> Execution<'a> {
                 detail: format!("propose(r = {round}), which prepared another ballot"),
             });
         }
-        let is_base = |held: &Accepted<Cargo>| {
+        let is_base = |held: &Accepted<RowValue>| {
             value.base == Some(held.ballot) || (held.op, &held.content) == (value.op, &value.content)
         };
         let base = of.newest(|reply| reply.value.as_ref().is_some_and(is_base));

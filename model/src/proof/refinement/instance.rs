@@ -8,7 +8,7 @@ use trellis_spec::quorum::majority;
 use trellis_spec::register::{Accepted, Content};
 use trellis_spec::stamp::Stamp;
 
-use crate::operations::value::Cargo;
+use crate::operations::value::RowValue;
 use crate::proof::logic::{Sort, Structure};
 use crate::worlds::rows::World;
 use crate::worlds::rows::show::show_stamp;
@@ -39,7 +39,7 @@ pub(super) struct Instance {
     layouts: Vec<Nodes>,
     pub(super) stamps: Vec<u64>,
     /// The value that each stamp carries, without its body.
-    values: BTreeMap<u64, Content<Cargo>>,
+    values: BTreeMap<u64, Content<RowValue>>,
     pub(super) rounds: Vec<Rc<Round>>,
 }
 
@@ -67,12 +67,12 @@ pub(super) enum Purpose {
     Reports(Stamp),
 }
 
-/// What a node showed in a round.
+/// The state that a node reported in a round.
 #[derive(Clone)]
 pub(super) struct Reply {
     pub(super) node: u64,
     pub(super) stamp: Stamp,
-    pub(super) value: Option<Accepted<Cargo>>,
+    pub(super) value: Option<Accepted<RowValue>>,
     pub(super) promised: Stamp,
     pub(super) floor: Stamp,
     /// Whether it has reached the coordinator.
@@ -98,7 +98,7 @@ impl Instance {
     }
 
     /// Records the value of a stamp. Returns false if the stamp already carries another value.
-    pub(super) fn add_value(&mut self, value: &Accepted<Cargo>) -> bool {
+    pub(super) fn add_value(&mut self, value: &Accepted<RowValue>) -> bool {
         let content = value.head().content;
         *self.values.entry(encode(value.ballot)).or_insert(content.clone()) == content
     }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::register::{self, Accepted, Audience, Cell, Request};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::deleted;
+use trellis_spec::tombstone::tombstone_ballot;
 
 use super::execution::{Checked, Execution};
 use super::instance::{Purpose, Reply, encode, set};
-use crate::operations::coordinator::{Answer, Call, Given, Outcome, Pull};
-use crate::operations::value::{Cargo, Key, writer};
+use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
+use crate::operations::value::{Key, RowValue, writer};
 use crate::proof::logic::{Sort, System};
 use crate::worlds::rows::{Action, Collection, Column, Fusion, Progress, State, World, oldest_needed};
 
@@ -78,7 +78,7 @@ impl<'a> Mapping<'a> {
             // With a single layout, a replica counts as reporting every tombstone that it holds.
             if world.collection != Collection::Off
                 && !world.has_transitions()
-                && let Some(tombstone) = deleted(self.cell(at))
+                && let Some(tombstone) = tombstone_ballot(self.cell(at))
             {
                 self.report(*node, at, tombstone)?;
             }
@@ -182,7 +182,7 @@ impl<'a> Mapping<'a> {
         let round = self.execution.start(purpose, view, ballot)?;
         let operation = &mut self.operations[op];
         (operation.current, operation.latest) = (Some(round), Some(round));
-        if let (Call::Pull(_), Some(home)) = (call, transition.world.home(op)) {
+        if let (Call::Pull(_), Some(home)) = (call, transition.world.sync_column(op)) {
             operation.pull = Some(round);
             let parameters = [("r", round as u64), ("n", transition.nodes[home])];
             self.execution.step("begin_pull", &parameters)?;
@@ -190,16 +190,17 @@ impl<'a> Mapping<'a> {
         Ok(())
     }
 
-    /// What an answer shows, or `None` for a rejection. What the message omits is taken from the replica.
-    fn reply(&self, node: u64, at: &Column, call: &Call, answer: Answer) -> Option<Reply> {
+    /// The state that a reply reports, or `None` for a rejection. Fields that the message omits are read from the
+    /// replica.
+    fn reply(&self, node: u64, at: &Column, call: &Call, answer: CallReply) -> Option<Reply> {
         let (mut cell, mut floor) = (self.cell(at).clone(), at.floor);
         match answer {
-            Answer::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
-            Answer::Row(register::Reply::Accept) => cell.accepted = offered(call).cloned(),
-            Answer::Row(register::Reply::Promise { accepted, floor: sent }) => {
+            CallReply::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
+            CallReply::Row(register::Reply::Accept) => cell.accepted = offered(call).cloned(),
+            CallReply::Row(register::Reply::Promise { accepted, floor: sent }) => {
                 (cell.accepted, floor) = (accepted, sent)
             }
-            Answer::Pulled(Given::Rows(page)) => {
+            CallReply::Pulled(PullReply::Rows(page)) => {
                 floor = page.floor;
                 let starts_before = matches!(call, Call::Pull(Pull::Rows(from)) if *from <= self.key);
                 if starts_before && page.bound.is_none_or(|bound| self.key < bound) {
@@ -207,12 +208,12 @@ impl<'a> Mapping<'a> {
                     cell = row.map(|(_, cell)| cell).unwrap_or_default();
                 }
             }
-            Answer::Pulled(Given::Summary(summary)) => {
+            CallReply::Pulled(PullReply::Summary(summary)) => {
                 // A digest stands for the rows from which it was computed.
                 let rows = at.snapshot.as_ref().unwrap_or(&at.rows);
                 (cell, floor) = (rows[usize::from(self.key.0)].clone(), summary.floor);
             }
-            Answer::Row(_) | Answer::Scanned(_) | Answer::Refused(_) => return None,
+            CallReply::Row(_) | CallReply::Scanned(_) | CallReply::Refused(_) => return None,
         }
         Some(Reply {
             node,
@@ -274,9 +275,10 @@ impl<'a> Mapping<'a> {
         self.execution.step("certify", &[("c", layout), ("q", nodes)])
     }
 
-    /// What a sync does to its own node after `from`: it adopts a view from a rejection, or copies a row.
+    /// Maps the changes that a sync makes to its own node after `from`: it adopts a view from a rejection, or copies a
+    /// row.
     fn sync_node(&mut self, transition: &Transition<'_>, op: usize, from: &State) -> Checked {
-        let Some(home) = transition.world.home(op) else {
+        let Some(home) = transition.world.sync_column(op) else {
             return Ok(());
         };
         let (node, old, new) = (
@@ -300,7 +302,7 @@ impl<'a> Mapping<'a> {
     /// The decisions of an operation's coordinator.
     fn coordinator(&mut self, transition: &Transition<'_>, op: usize) -> Checked {
         let (old, new) = (&transition.before.ops[op], &transition.after.ops[op]);
-        if let Some(home) = transition.world.home(op) {
+        if let Some(home) = transition.world.sync_column(op) {
             self.sync(transition, op, home)?;
         }
         let Progress::Running(old) = &old.progress else {
@@ -357,7 +359,7 @@ impl<'a> Mapping<'a> {
         }
     }
 
-    /// A sync raises its node's floor, finishes, or stops.
+    /// Maps the steps in which a sync raises its node's purge watermark, finishes or stops.
     fn sync(&mut self, transition: &Transition<'_>, op: usize, home: usize) -> Checked {
         let Transition { before, after, .. } = *transition;
         let (node, old, new) = (transition.nodes[home], &before.columns[home], &after.columns[home]);
@@ -411,18 +413,18 @@ impl<'a> Mapping<'a> {
         Ok(())
     }
 
-    fn cell<'c>(&self, at: &'c Column) -> &'c Cell<Cargo> {
+    fn cell<'c>(&self, at: &'c Column) -> &'c Cell<RowValue> {
         &at.rows[usize::from(self.key.0)]
     }
 }
 
 /// The lowest stamp that a row still accepts.
-fn promise(cell: &Cell<Cargo>) -> Stamp {
+fn promise(cell: &Cell<RowValue>) -> Stamp {
     cell.promised.max(cell.ballot())
 }
 
 /// The value that a request asks a replica to store.
-fn offered(call: &Call) -> Option<&Accepted<Cargo>> {
+fn offered(call: &Call) -> Option<&Accepted<RowValue>> {
     match call {
         Call::Row(_, Request::Write(value) | Request::WriteBack(value) | Request::Accept(value)) => Some(value),
         Call::Row(..) | Call::Scan(_) | Call::Pull(_) => None,

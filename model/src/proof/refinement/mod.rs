@@ -19,7 +19,7 @@ pub use execution::Violation;
 pub use search::{Counterexample, Limits, Report, check, is_in_scope};
 
 use super::logic::{Kind, System};
-use crate::claim::{self, Mutant, Particulars, Size};
+use crate::claim::{self, Mutant, Size, WorldConfig};
 use crate::program::Outcome;
 use crate::search::check::Search;
 use crate::story::svg::Picture;
@@ -88,7 +88,7 @@ pub fn read(file: &Path) -> io::Result<System> {
 pub fn worlds() -> Vec<(String, World)> {
     let mut worlds = Vec::new();
     for claim in claim::all() {
-        let is_of_rows = |size: &&Size| matches!(size.particulars, Particulars::Rows(_));
+        let is_of_rows = |size: &&Size| matches!(size.particulars, WorldConfig::Rows(_));
         for size in claim.sizes.iter().filter(is_of_rows) {
             let world = size.world().filter(is_in_scope);
             worlds.extend(world.map(|world| (format!("{} {}", claim.name, size.title()), world)));

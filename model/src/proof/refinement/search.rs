@@ -12,7 +12,7 @@ use super::mapping::{Mapping, Transition};
 use crate::operations::script::Kind;
 use crate::operations::value::Key;
 use crate::proof::logic::System;
-use crate::search::check::Dice;
+use crate::search::check::Rng;
 use crate::story::walk::{Walk, walk};
 use crate::worlds::rows::search::{LONGEST_WALK, choose};
 use crate::worlds::rows::{Action, Collection, DiskLoss, Disks, State, Verdict, World, digest};
@@ -88,7 +88,8 @@ pub fn check(system: &System, title: &str, world: &World, limits: Limits) -> Rep
     let prelude = world.prelude;
     let mut world = world.clone();
     world.prelude = &[];
-    // Without purging, worlds save states by letting a new replica serve before it has the floors. Real nodes wait.
+    // Without purging, worlds save states by letting a new replica serve before it has the purge watermarks. Real nodes
+    // wait.
     if world.has_transitions() && world.collection == Collection::Off {
         world.collection = Collection::On;
     }
@@ -127,11 +128,11 @@ impl<'a> Search<'a> {
             starts.push(path);
         }
         self.breadth_first(&starts, limits.states)?;
-        let mut dice = Dice(0);
+        let mut rng = Rng(0);
         for number in 0..limits.walks {
             let mut path = starts[number % starts.len()].clone();
             for _ in 0..LONGEST_WALK {
-                let Some(action) = choose(&mut dice, &self.enabled(&path)) else {
+                let Some(action) = choose(&mut rng, &self.enabled(&path)) else {
                     break;
                 };
                 self.extend(&mut path, action)?;

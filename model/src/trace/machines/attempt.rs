@@ -1,7 +1,7 @@
-//! Attempts, taken again.
+//! Replays attempts on rows, and elections.
 //!
-//! Beyond the steps themselves, what their driver did is checked: each request went to those for whom it was meant, once;
-//! a replica was heard no more often than it was asked; stamps rose; nothing happened after the end.
+//! The replay also checks the driver: each request was sent exactly once to each intended recipient, no replica had
+//! more replies than requests, stamps increased, and no input followed the outcome.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -9,31 +9,31 @@ use std::fmt::{Debug, Display};
 use trellis_spec::block::Inquiry;
 use trellis_spec::flaw::{Rules, Sound};
 use trellis_spec::gate::Gate;
-use trellis_spec::layout::{Election, LayoutMark, Nominate};
+use trellis_spec::layout::{Election, LayoutMark, Nomination};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
-    Accepted, Ask, Attempt, Audience, Change, Conditional, ConditionalOutcome, Decision, Fetch, Read, Request, Settle,
-    Step, Value, Write,
+    Accepted, Attempt, Audience, Change, Conditional, ConditionalOutcome, Decision, Fetch, Read, Request, RoundRequest,
+    Settle, Step, Value, Write,
 };
 use trellis_spec::row::{Row, Swap};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{
-    self, AttemptRun, Candidate, ElectionRun, Event, Input, Made, Mention, Outcome, Traced, Values,
+    self, AttemptKind, AttemptRun, Candidate, ElectionRun, Event, Input, Outcome, Traced, ValueRef, Values,
 };
 
-use super::again::Again;
-use crate::trace::words::{self, Layouts, Names, Words};
-use crate::trace::{Checked, Wrong};
+use super::replayer::Replayer;
+use crate::trace::describe::{self, Describer, Layouts, ValueNames};
+use crate::trace::{MachineCounts, Mismatch};
 
-type Said<N> = Step<N, Outcome<N>>;
+type Output<N> = Step<N, Outcome<N>>;
 
-/// Takes an attempt again, from its beginning to its end.
-pub(crate) fn repeat<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<Checked, Wrong> {
+/// Replays all events of an attempt.
+pub(crate) fn replay<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
     let (sets, rows) = (run.sets.clone(), &run.values);
     match &run.made {
-        Made::Read { fetch } => on_rows(node, run, Read::<Row, R>::new(sets, *fetch)),
-        Made::Write {
+        AttemptKind::Read { fetch } => on_rows(node, run, Read::<Row, R>::new(sets, *fetch)),
+        AttemptKind::Write {
             mode,
             op,
             content,
@@ -42,7 +42,7 @@ pub(crate) fn repeat<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<Checked
             let content = rows.read(|mut row| trace::content(content, &mut row))?;
             on_rows(node, run, Write::<Row, R>::new(*mode, sets, *op, content, *until))
         }
-        Made::Conditional { op, swap, until } => {
+        AttemptKind::Conditional { op, swap, until } => {
             let swap = match swap {
                 None => None,
                 Some((guard, content)) => Some(Swap {
@@ -50,70 +50,71 @@ pub(crate) fn repeat<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<Checked
                     content: rows.read(|mut row| trace::content(content, &mut row))?,
                 }),
             };
-            let attempt: Conditional<Row, Recalled, R> = Conditional::new(sets, *op, Recalled(swap), *until);
+            let attempt: Conditional<Row, RecordedChange, R> =
+                Conditional::new(sets, *op, RecordedChange(swap), *until);
             on_rows(node, run, attempt)
         }
-        Made::Settle => on_rows(node, run, Settle::<Row, R>::new(sets, 0)),
-        Made::Inquiry { owner, version, until } => {
+        AttemptKind::Settle => on_rows(node, run, Settle::<Row, R>::new(sets, 0)),
+        AttemptKind::Inquiry { owner, version, until } => {
             let attempt = Inquiry::<Row, R>::new(sets, owner.clone(), *version, *until);
             on_rows(node, run, attempt)
         }
     }
 }
 
-fn on_rows<A: Traced>(node: NodeId, run: &AttemptRun, attempt: A) -> Result<Checked, Wrong> {
+fn on_rows<A: Traced>(node: NodeId, run: &AttemptRun, attempt: A) -> Result<MachineCounts, Mismatch> {
     let machine = match run.made {
-        Made::Read { .. } => "a read",
-        Made::Write { .. } => "a write",
-        Made::Conditional { .. } => "a conditional write",
-        Made::Settle => "a settle",
-        Made::Inquiry { .. } => "an inquiry",
+        AttemptKind::Read { .. } => "a read",
+        AttemptKind::Write { .. } => "a write",
+        AttemptKind::Conditional { .. } => "a conditional write",
+        AttemptKind::Settle => "a settle",
+        AttemptKind::Inquiry { .. } => "an inquiry",
     };
-    let name = format!("{machine} of {} at {}", words::key(&run.key), words::node(node));
-    let driver = Driver::new(Again::new(name, attempt), run.sets.clone(), run.values.clone());
+    let name = format!("{machine} of {} at {}", describe::key(&run.key), describe::node(node));
+    let driver = Driver::new(Replayer::new(name, attempt), run.sets.clone(), run.values.clone());
     driver.drive(&run.events, |outcome: &A::Outcome, mention| {
         A::outcome(outcome, &mut |row: &Row| mention(row))
     })
 }
 
-/// Takes a candidacy again, from its beginning to its end.
-pub(crate) fn candidacy(node: NodeId, run: &ElectionRun) -> Result<Checked, Wrong> {
-    let machine = format!("a candidacy for layout {} at {}", run.version.0, words::node(node));
+/// Replays all events of a candidacy in a layout election.
+pub(crate) fn candidacy(node: NodeId, run: &ElectionRun) -> Result<MachineCounts, Mismatch> {
+    let machine = format!("a candidacy for layout {} at {}", run.version.0, describe::node(node));
     let attempt: Election<Candidate, Sound> =
-        Conditional::new(run.sets.clone(), run.op, Nominate::new(run.candidate), u64::MAX);
-    let driver = Driver::new(Again::new(machine, attempt), run.sets.clone(), Layouts);
+        Conditional::new(run.sets.clone(), run.op, Nomination::new(run.candidate), u64::MAX);
+    let driver = Driver::new(Replayer::new(machine, attempt), run.sets.clone(), Layouts);
     driver.drive(&run.events, |outcome: &ConditionalOutcome<Candidate>, _| {
         trace::elected(outcome, |candidate| *candidate)
     })
 }
 
-/// What a record has in the place of values, and the values.
-pub(crate) trait Language: Names<Name: Clone + PartialEq + Debug> {
-    /// What machines take when they are run again.
+/// Converts between values and the names that represent them in a record.
+pub(crate) trait ValueTable: ValueNames<Name: Clone + PartialEq + Debug> {
+    /// The type of value on which the replayed machines operate.
     type Value: Value;
-    /// The value, if the record has it.
+    /// Returns the value with this name, if the record contains it.
     fn value(&self, of: &Self::Name) -> Option<Self::Value>;
-    /// Any value, in the place of one that the record does not have.
+    /// Returns an arbitrary value, as a placeholder for one that the record does not contain.
     fn any() -> Self::Value;
-    /// The name of a value, which may only come up now.
+    /// Returns the name of a value. A value that is not in the record gets a new name.
     fn named(&mut self, value: &Self::Value) -> Self::Name;
 
-    /// What is read with values in the place of their names, which must all be there.
-    fn read<T>(&self, read: impl FnOnce(&mut dyn FnMut(&Self::Name) -> Self::Value) -> T) -> Result<T, Wrong> {
+    /// Calls `read` with a function that resolves names to values. Fails if any name cannot be resolved.
+    fn read<T>(&self, read: impl FnOnce(&mut dyn FnMut(&Self::Name) -> Self::Value) -> T) -> Result<T, Mismatch> {
         let mut is_missing = false;
         let read = read(&mut |name| {
             let found = self.value(name);
             is_missing |= found.is_none();
             found.unwrap_or_else(Self::any)
         });
-        if is_missing { Err(Wrong::missing()) } else { Ok(read) }
+        if is_missing { Err(Mismatch::missing()) } else { Ok(read) }
     }
 }
 
-impl Language for Values {
+impl ValueTable for Values {
     type Value = Row;
 
-    fn value(&self, of: &Mention) -> Option<Row> {
+    fn value(&self, of: &ValueRef) -> Option<Row> {
         self.get(*of)
     }
 
@@ -121,12 +122,12 @@ impl Language for Values {
         Row::Gate(Gate::Open)
     }
 
-    fn named(&mut self, value: &Row) -> Mention {
+    fn named(&mut self, value: &Row) -> ValueRef {
         self.mention(value)
     }
 }
 
-impl Language for Layouts {
+impl ValueTable for Layouts {
     type Value = Candidate;
 
     fn value(&self, of: &Candidate) -> Option<Candidate> {
@@ -142,99 +143,100 @@ impl Language for Layouts {
     }
 }
 
-/// A change that may never have been told: then nothing was decided.
-struct Recalled(Option<Swap>);
+/// The recorded change of a conditional write. It is `None` if the attempt ended before a change was supplied.
+struct RecordedChange(Option<Swap>);
 
-impl Change<Row> for Recalled {
+impl Change<Row> for RecordedChange {
     fn decide(&self, current: Option<&Accepted<Row>>) -> Decision<Row> {
         self.0.as_ref().map_or(Decision::Refuse, |swap| swap.decide(current))
     }
 }
 
-impl trace::Guarded for Recalled {
+impl trace::Guarded for RecordedChange {
     fn swap(&self) -> Option<&Swap> {
         self.0.as_ref()
     }
 }
 
-/// What is known of an attempt between two events.
-struct Driver<N: Language, A> {
-    again: Again<A>,
+/// The replay state of an attempt.
+struct Driver<N: ValueTable, A> {
+    replayer: Replayer<A>,
     sets: ReplicaSets,
-    last: Option<Said<N::Name>>,
-    /// The newest stamp that it was given.
+    last: Option<Output<N::Name>>,
+    /// The newest stamp that the attempt received.
     stamp: Option<Stamp>,
-    /// The last request, and for whom it is that it was not sent to yet.
-    asked: Option<Ask<N::Name>>,
+    /// The last request. `due` lists the recipients to which it has not been sent yet.
+    requested: Option<RoundRequest<N::Name>>,
     due: Vec<NodeId>,
-    /// Requests that were not answered, by round and node.
+    /// The number of requests without a reply, by round and node.
     open: BTreeMap<(u32, NodeId), u32>,
-    /// The record's values, and those that only come up now.
+    /// The record's values, and any that first appear during the replay.
     values: N,
 }
 
-impl<N: Language, A: Attempt<N::Value>> Driver<N, A> {
-    fn new(again: Again<A>, sets: ReplicaSets, values: N) -> Self {
+impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
+    fn new(replayer: Replayer<A>, sets: ReplicaSets, values: N) -> Self {
         Driver {
-            again,
+            replayer,
             sets,
             last: None,
             stamp: None,
-            asked: None,
+            requested: None,
             due: Vec::new(),
             open: BTreeMap::new(),
             values,
         }
     }
 
-    /// Runs the attempt through the events; `end` gives its outcome in the terms of a record.
+    /// Feeds the events to the attempt. `end` converts its outcome to the recorded representation.
     fn drive(
         mut self,
         events: &[Event<N::Name>],
         end: impl Fn(&A::Outcome, &mut dyn FnMut(&N::Value) -> N::Name) -> Outcome<N::Name>,
-    ) -> Result<Checked, Wrong> {
+    ) -> Result<MachineCounts, Mismatch> {
         for event in events {
             match event {
-                Event::Sent(to, request) => self.sent(*to, request)?,
+                Event::Sent(to, request) => self.check_sent(*to, request)?,
                 Event::Told(input, recorded) => {
-                    self.may_be_told(input)?;
+                    self.check_input(input)?;
                     let value = self.values.read(|mut value| trace::input(input, &mut value))?;
-                    let step = self.again.machine.on(value);
+                    let step = self.replayer.machine.on(value);
                     let mut named = |value: &N::Value| self.values.named(value);
                     let step = trace::step(&step, &mut named, |outcome, named| end(outcome, named));
-                    let words = Words(&self.values);
-                    let differing = words::each(|step| words.step(step));
-                    self.again.said(|| words.input(input), &step, recorded, differing)?;
-                    self.said(step);
+                    let describer = Describer(&self.values);
+                    let differing = describe::each(|step| describer.step(step));
+                    self.replayer
+                        .check_output(|| describer.input(input), &step, recorded, differing)?;
+                    self.record_output(step);
                 }
             }
         }
-        self.all_sent(&"the end of the record")?;
-        Ok(self.again.checked)
+        self.check_all_sent(&"the end of the record")?;
+        Ok(self.replayer.checked)
     }
 
-    /// May this happen now?
-    fn may_be_told(&mut self, input: &Input<N::Name>) -> Result<(), Wrong> {
-        let words = Words(&self.values);
-        self.all_sent(&words.input(input))?;
+    /// Checks that `input` is valid in the current state.
+    fn check_input(&mut self, input: &Input<N::Name>) -> Result<(), Mismatch> {
+        let describer = Describer(&self.values);
+        self.check_all_sent(&describer.input(input))?;
         let is_over = matches!(self.last, Some(Step::Done(_)));
         let is_first = self.last.is_none();
-        let must = |what: &str| Err(self.again.must(&words.input(input), what));
+        let invalid = |what: &str| Err(self.replayer.invalid_input(&describer.input(input), what));
         match input {
-            _ if is_over => must("nothing after the end"),
-            Input::Start(_) if !is_first => must("only one beginning"),
+            _ if is_over => invalid("nothing after the end"),
+            Input::Start(_) if !is_first => invalid("only one start"),
             Input::Start(stamp) => {
                 self.stamp = Some(*stamp);
                 Ok(())
             }
-            _ if is_first => must("the beginning first"),
+            _ if is_first => invalid("the start as the first input"),
             Input::Again(stamp) => {
                 let Some(Step::Again { above }) = self.last else {
-                    return must("no retry unless the attempt requests one");
+                    return invalid("no retry unless the attempt requests one");
                 };
                 if *stamp <= above || self.stamp.is_some_and(|before| *stamp <= before) {
-                    let above = words::stamp(above.max(self.stamp.unwrap_or_default()));
-                    return must(&format!("a stamp above {above}"));
+                    let above = describe::stamp(above.max(self.stamp.unwrap_or_default()));
+                    return invalid(&format!("a stamp above {above}"));
                 }
                 self.stamp = Some(*stamp);
                 Ok(())
@@ -244,7 +246,9 @@ impl<N: Language, A: Attempt<N::Value>> Driver<N, A> {
                     self.open.insert((*round, *from), open - 1);
                     Ok(())
                 }
-                Some(_) | None => must("a reply only to a request of that round that was sent there, and one to each"),
+                Some(_) | None => {
+                    invalid("a reply only to a request of that round that was sent there, and one to each")
+                }
             },
             Input::View(sets) => {
                 self.sets = sets.clone();
@@ -254,49 +258,49 @@ impl<N: Language, A: Attempt<N::Value>> Driver<N, A> {
         }
     }
 
-    fn said(&mut self, step: Said<N::Name>) {
+    fn record_output(&mut self, step: Output<N::Name>) {
         if let Step::Ask(ask) = &step {
             self.due = match ask.audience {
                 Audience::All => self.sets.members(),
                 Audience::One(node) => vec![node],
             };
-            self.asked = Some(ask.clone());
+            self.requested = Some(ask.clone());
         }
         self.last = Some(step);
     }
 
-    fn sent(&mut self, to: NodeId, request: &Request<N::Name>) -> Result<(), Wrong> {
-        let words = Words(&self.values);
-        let sent = format!("{} to {}", words.request(request), words::node(to));
-        let Some(ask) = &self.asked else {
-            return Err(self.again.wrong("nothing was requested", "nothing sent", &sent));
+    fn check_sent(&mut self, to: NodeId, request: &Request<N::Name>) -> Result<(), Mismatch> {
+        let describer = Describer(&self.values);
+        let sent = format!("{} to {}", describer.request(request), describe::node(to));
+        let Some(ask) = &self.requested else {
+            return Err(self.replayer.mismatch("nothing was requested", "nothing sent", &sent));
         };
-        let asked = words.request(&ask.request);
+        let requested = describer.request(&ask.request);
         let Some(due) = self.due.iter().position(|node| *node == to) else {
-            let nodes: Vec<String> = self.due.iter().map(|node| words::node(*node)).collect();
-            let expected = format!("{asked} to each of [{}] once", nodes.join(", "));
-            return Err(self.again.wrong(&asked, &expected, &sent));
+            let nodes: Vec<String> = self.due.iter().map(|node| describe::node(*node)).collect();
+            let expected = format!("{requested} to each of [{}] once", nodes.join(", "));
+            return Err(self.replayer.mismatch(&requested, &expected, &sent));
         };
-        // Bodies are asked only of the nearest.
+        // The body is requested only from the nearest replica.
         let is_head = ask.request == Request::Read(Fetch::Full) && *request == Request::Read(Fetch::Head);
         if *request != ask.request && !is_head {
-            return Err(self.again.wrong(&asked, &asked, &sent));
+            return Err(self.replayer.mismatch(&requested, &requested, &sent));
         }
         self.due.swap_remove(due);
-        self.again.checked.sent += 1;
+        self.replayer.checked.sent += 1;
         *self.open.entry((ask.round, to)).or_default() += 1;
         Ok(())
     }
 
-    /// Was everything sent before this happened?
-    fn all_sent(&self, next: &dyn Display) -> Result<(), Wrong> {
-        let Some((node, ask)) = self.due.first().zip(self.asked.as_ref()) else {
+    /// Checks that the last request was sent to all its recipients before the event `next`.
+    fn check_all_sent(&self, next: &dyn Display) -> Result<(), Mismatch> {
+        let Some((node, ask)) = self.due.first().zip(self.requested.as_ref()) else {
             return Ok(());
         };
-        let asked = Words(&self.values).request(&ask.request);
-        let expected = format!("{asked} sent to {}", words::node(*node));
+        let requested = Describer(&self.values).request(&ask.request);
+        let expected = format!("{requested} sent to {}", describe::node(*node));
         Err(self
-            .again
-            .wrong(&asked, &expected, &format!("it was not, before {next}")))
+            .replayer
+            .mismatch(&requested, &expected, &format!("it was not, before {next}")))
     }
 }

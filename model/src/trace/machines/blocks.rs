@@ -1,13 +1,13 @@
-//! Blocks, taken again: what a replica keeps and lets go of, where a coordinator places them, and what a new owner pulls.
+//! Replays block operations: storage and deletion on replicas, placement by coordinators, and pulls by new owners.
 //!
-//! Everything about one block happens under its lock, so that replay knows which references a replica has: not all, for
-//! many are older than the trace, but of those that are known none may be forgotten when the last one is said to go.
+//! All operations on a block hold its lock, so the replay can track a replica's references. It does not know those that
+//! predate the trace. However, when a node drops what it considers the last reference, no known reference may remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::block::{
-    Brought, Data, Dropped, Held, Kept, Mark, Placing, Pulled, Pulling, StoreStep, Storing, drop_reference,
-    dropped_for, proposed_until, removable,
+    Data, DropOutcome, Mark, Placing, PulledReference, Pulling, ReferenceState, StorePayload, StoreReply, StoreStep,
+    Storing, drop_reference, dropped_for, proposed_until, removable,
 };
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Partition;
@@ -15,58 +15,59 @@ use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, Verdict};
 use trellis_spec::row::{Address, BlockName, BlockReference, Placement, VersionId};
 use trellis_spec::trace::{
-    DeleteStep, FateStep, KeepEvent, KeepRun, PlaceRun, Placed, PullEvent, PullRun, Release, ReleaseStep,
+    DeleteStep, PlaceRun, PlacingStatus, PullEvent, PullRun, Release, ReleaseStep, StoreEvent, StoreRun,
+    UploadVerdictStep,
 };
 
-use super::again::Again;
-use crate::trace::words::{self, hex};
-use crate::trace::{Checked, Wrong};
+use super::replayer::Replayer;
+use crate::trace::describe::{self, hex};
+use crate::trace::{MachineCounts, Mismatch};
 
 /// The blocks of one node.
 #[derive(Default)]
-pub(crate) struct Blocks(BTreeMap<(Partition, BlockName), Known>);
+pub(crate) struct Blocks(BTreeMap<(Partition, BlockName), BlockState>);
 
-/// What is known of one block.
+/// The tracked state of one block.
 #[derive(Default)]
-struct Known {
-    /// These versions refer to it, and maybe others.
+struct BlockState {
+    /// The versions that are known to reference the block. There may be others.
     references: BTreeSet<VersionId>,
-    /// This stands for it, if it is known to.
+    /// The mark that replaced the last reference, if known.
     mark: Option<Mark>,
 }
 
 impl Blocks {
-    /// Takes again what was done to keep a block.
-    pub(crate) fn kept(&mut self, node: NodeId, run: &KeepRun) -> Result<Checked, Wrong> {
+    /// Replays the storing of a block.
+    pub(crate) fn check_store(&mut self, node: NodeId, run: &StoreRun) -> Result<MachineCounts, Mismatch> {
         let storing: Storing<Sound> = Storing::new(run.brought);
-        let mut again = Again::new(keeper(node, run.partition, run.block), storing);
+        let mut replayer = Replayer::new(store_name(node, run.partition, run.block), storing);
         for event in &run.events {
-            let step = again.machine.step();
-            let (told, is_next) = match event {
-                KeepEvent::Done(done) => (done_in_words(*done), *done == step),
-                KeepEvent::Looked(data) => (format!("the data was read: {data:?}"), step == StoreStep::Look),
-                KeepEvent::Answered(kept) => (answer(*kept), step == StoreStep::Answer(*kept)),
+            let step = replayer.machine.step();
+            let (input, is_next) = match event {
+                StoreEvent::Done(done) => (describe_done(*done), *done == step),
+                StoreEvent::Looked(data) => (format!("the data was read: {data:?}"), step == StoreStep::Look),
+                StoreEvent::Answered(kept) => (describe_result(*kept), step == StoreStep::Answer(*kept)),
             };
             if !is_next {
                 let brought = match run.brought {
-                    Brought::Data => "store the attached data",
-                    Brought::Nothing => "store a reference to existing data",
+                    StorePayload::Data => "store the attached data",
+                    StorePayload::Nothing => "store a reference to existing data",
                 };
-                return Err(again.wrong(brought, &to_do(step), &told));
+                return Err(replayer.mismatch(brought, &describe_pending(step), &input));
             }
-            again.machine.on(*event);
-            if *event == KeepEvent::Done(StoreStep::Refer) {
+            replayer.machine.on(*event);
+            if *event == StoreEvent::Done(StoreStep::Refer) {
                 let known = self.0.entry((run.partition, run.block)).or_default();
                 known.references.insert(run.version);
                 known.mark = None;
             }
-            again.checked.told += 1;
+            replayer.checked.told += 1;
         }
-        Ok(again.checked)
+        Ok(replayer.checked)
     }
 
-    /// Takes again whether a reference may go, and what takes its place.
-    pub(crate) fn released(&mut self, node: NodeId, step: &ReleaseStep) -> Result<(), Wrong> {
+    /// Replays the decision to drop a reference, and to replace the last one with a mark.
+    pub(crate) fn check_release(&mut self, node: NodeId, step: &ReleaseStep) -> Result<(), Mismatch> {
         let reference = &step.reference;
         let known = self.0.entry((step.partition, reference.block)).or_default();
         let why = match &step.why {
@@ -77,9 +78,16 @@ impl Blocks {
             Release::Left => "the node left the partition".to_owned(),
         };
         let others = if step.others { "others" } else { "no others" };
-        let told = format!("drop the reference of {}? {why}; {others}", short(reference.version));
+        let input = format!("drop the reference of {}? {why}; {others}", short(reference.version));
         let differs = |expected: &str, recorded: &str| {
-            Err(wrong(node, step.partition, reference.block, &told, expected, recorded))
+            Err(mismatch(
+                node,
+                step.partition,
+                reference.block,
+                &input,
+                expected,
+                recorded,
+            ))
         };
         let mut more = known.references.iter().filter(|version| **version != reference.version);
         if let Some(other) = more.next().filter(|_| !step.others) {
@@ -93,12 +101,12 @@ impl Blocks {
             Release::Left => drop_reference(step.others, step.now_us),
         };
         if expected != step.dropped {
-            return differs(&gone(expected), &gone(step.dropped));
+            return differs(&describe_dropped(expected), &describe_dropped(step.dropped));
         }
         match expected {
-            Dropped::Kept => {}
-            Dropped::Gone => _ = known.references.remove(&reference.version),
-            Dropped::Replaced(mark) => {
+            DropOutcome::Kept => {}
+            DropOutcome::Gone => _ = known.references.remove(&reference.version),
+            DropOutcome::Replaced(mark) => {
                 known.references.clear();
                 known.mark = Some(mark);
             }
@@ -106,109 +114,112 @@ impl Blocks {
         Ok(())
     }
 
-    /// Takes again whether a block's data may go.
-    pub(crate) fn deleted(&mut self, node: NodeId, step: &DeleteStep) -> Result<(), Wrong> {
+    /// Replays the decision to delete a block's data.
+    pub(crate) fn check_deletion(&mut self, node: NodeId, step: &DeleteStep) -> Result<(), Mismatch> {
         let key = (step.partition, step.block);
         let DeleteStep { now_us, grace_us, .. } = *step;
-        let told = format!(
+        let input = format!(
             "can the data be deleted at {now_us} µs, {grace_us} µs after the mark? {}",
-            held(step.held)
+            describe_held(step.held)
         );
-        let differs =
-            |expected: &str, recorded: &str| Err(wrong(node, step.partition, step.block, &told, expected, recorded));
+        let differs = |expected: &str, recorded: &str| {
+            Err(mismatch(node, step.partition, step.block, &input, expected, recorded))
+        };
         if let Some(known) = self.0.get(&key) {
-            let is_referenced = !known.references.is_empty() && step.held != Held::Referenced;
-            let is_other = known.mark.is_some_and(|mark| step.held != Held::Marked(mark));
+            let is_referenced = !known.references.is_empty() && step.held != ReferenceState::Referenced;
+            let is_other = known.mark.is_some_and(|mark| step.held != ReferenceState::Marked(mark));
             match (is_referenced, known.mark.filter(|_| is_other)) {
-                (true, _) => return differs(&held(Held::Referenced), &held(step.held)),
-                (false, Some(mark)) => return differs(&held(Held::Marked(mark)), &held(step.held)),
+                (true, _) => return differs(&describe_held(ReferenceState::Referenced), &describe_held(step.held)),
+                (false, Some(mark)) => {
+                    return differs(&describe_held(ReferenceState::Marked(mark)), &describe_held(step.held));
+                }
                 (false, None) => {}
             }
         }
         let may_go = removable(step.held, now_us, grace_us);
         if may_go != step.may_go {
-            let say = |may_go| if may_go { "it can be deleted" } else { "it is kept" };
-            return differs(say(may_go), say(step.may_go));
+            let label = |may_go| if may_go { "it can be deleted" } else { "it is kept" };
+            return differs(label(may_go), label(step.may_go));
         }
         if may_go {
-            // Whether they went, or their disk was away, is not told.
+            // The record does not show whether the deletion succeeded or the disk was unavailable.
             self.0.remove(&key);
         }
         Ok(())
     }
 }
 
-/// Takes again how a block was placed.
-pub(crate) fn placed(node: NodeId, run: &PlaceRun) -> Result<Checked, Wrong> {
+/// Replays the placement of a block.
+pub(crate) fn check_placement(node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
     let machine = format!(
         "the placement of block {} at {}",
         name(run.block.name),
-        words::node(node)
+        describe::node(node)
     );
     let placing: Placing<Sound> = Placing::new(run.block, run.sets.clone());
-    let (mut again, mut heard) = (Again::new(machine, placing), BTreeSet::new());
+    let (mut replayer, mut replied) = (Replayer::new(machine, placing), BTreeSet::new());
     let members = run.sets.members();
     for (from, kept, recorded) in &run.events {
-        let told = || format!("{} replies: {}", words::node(*from), answer(*kept));
-        if !members.contains(from) || !heard.insert(*from) {
-            return Err(again.must(&told(), "exactly one reply from each replica"));
+        let input = || format!("{} replies: {}", describe::node(*from), describe_result(*kept));
+        if !members.contains(from) || !replied.insert(*from) {
+            return Err(replayer.invalid_input(&input(), "exactly one reply from each replica"));
         }
-        let placed = again.machine.on((*from, *kept));
-        again.said(told, &placed, recorded, words::each(verdict))?;
+        let placed = replayer.machine.on((*from, *kept));
+        replayer.check_output(input, &placed, recorded, describe::each(verdict))?;
     }
-    Ok(again.checked)
+    Ok(replayer.checked)
 }
 
-/// Takes again how references were pulled.
-pub(crate) fn pulled(node: NodeId, run: &PullRun) -> Result<Checked, Wrong> {
-    let (partition, node) = (run.partition.0, words::node(node));
+/// Replays a pull of block references.
+pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, Mismatch> {
+    let (partition, node) = (run.partition.0, describe::node(node));
     let machine = format!("a pull of the references of partition {partition} at {node}");
     let pulling: Pulling<Sound> = Pulling::new(run.sources.clone());
-    let (mut again, mut heard) = (Again::new(machine, pulling), BTreeSet::new());
+    let (mut replayer, mut replied) = (Replayer::new(machine, pulling), BTreeSet::new());
     let either = |yes: &'static str, no: &'static str| {
-        let say = move |is_so: &bool| if *is_so { yes } else { no }.to_owned();
-        words::each(say)
+        let label = move |is_so: &bool| if *is_so { yes } else { no }.to_owned();
+        describe::each(label)
     };
     for event in &run.events {
         match event {
             PullEvent::Pulled(from, references, recorded) => {
-                let told = || format!("{} reports {} references", words::node(*from), references.len());
-                if !heard.insert(*from) {
-                    return Err(again.must(&told(), "exactly one reply from each source"));
+                let input = || format!("{} reports {} references", describe::node(*from), references.len());
+                if !replied.insert(*from) {
+                    return Err(replayer.invalid_input(&input(), "exactly one reply from each source"));
                 }
-                let pulled: Vec<Pulled> = references.iter().map(reported).collect();
-                let is_complete = again.machine.on((*from, pulled));
-                let say = either("enough have replied", "more are needed");
-                again.said(told, &is_complete, recorded, say)?;
+                let pulled: Vec<PulledReference> = references.iter().map(reported).collect();
+                let is_complete = replayer.machine.on((*from, pulled));
+                let label = either("enough have replied", "more are needed");
+                replayer.check_output(input, &is_complete, recorded, label)?;
             }
             PullEvent::Judged(missing, recorded) => {
-                let told = || format!("all was fetched except {} blocks", missing.len());
-                let is_synced = again
+                let input = || format!("all was fetched except {} blocks", missing.len());
+                let is_synced = replayer
                     .machine
                     .on(&missing.iter().copied().collect::<BTreeSet<BlockName>>());
-                let say = either("everything is here", "something is missing");
-                again.said(told, &is_synced, recorded, say)?;
+                let label = either("everything is here", "something is missing");
+                replayer.check_output(input, &is_synced, recorded, label)?;
             }
             PullEvent::LeftOut => {
-                again.checked.cut_off = 1;
+                replayer.checked.cut_off = 1;
                 break;
             }
         }
     }
-    Ok(again.checked)
+    Ok(replayer.checked)
 }
 
-/// Takes again what an upload's row says about its parts.
-pub(crate) fn fate(node: NodeId, step: &FateStep) -> Result<(), Wrong> {
+/// Replays the collector's decision about the parts of an upload, which is based on the upload's row.
+pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(), Mismatch> {
     let fate = proposed_until::<Sound>(&step.upload);
     if fate == step.fate {
         return Ok(());
     }
-    Err(Wrong {
-        machine: format!("the collector at {}", words::node(node)),
+    Err(Mismatch {
+        machine: format!("the collector at {}", describe::node(node)),
         input: format!(
             "{} is {:?}, proposed until {}",
-            words::key(&step.key),
+            describe::key(&step.key),
             step.upload.state,
             step.upload.until
         ),
@@ -217,13 +228,13 @@ pub(crate) fn fate(node: NodeId, step: &FateStep) -> Result<(), Wrong> {
     })
 }
 
-/// The rule asks no more of a reference than what block it is of.
-fn reported((block, version, data): &(BlockName, VersionId, Data)) -> Pulled {
+/// Rebuilds a pulled reference. The rule uses only its block, so the owner and the deadline are placeholders.
+fn reported((block, version, data): &(BlockName, VersionId, Data)) -> PulledReference {
     let owner = Address {
         placement: Placement::System,
         key: Vec::new(),
     };
-    Pulled {
+    PulledReference {
         reference: BlockReference {
             block: *block,
             owner,
@@ -234,15 +245,22 @@ fn reported((block, version, data): &(BlockName, VersionId, Data)) -> Pulled {
     }
 }
 
-fn keeper(node: NodeId, partition: Partition, block: BlockName) -> String {
-    let (partition, node) = (partition.0, words::node(node));
+fn store_name(node: NodeId, partition: Partition, block: BlockName) -> String {
+    let (partition, node) = (partition.0, describe::node(node));
     format!("the store of block {} in partition {partition} at {node}", name(block))
 }
 
-fn wrong(node: NodeId, partition: Partition, block: BlockName, told: &str, expected: &str, recorded: &str) -> Wrong {
-    Wrong {
-        machine: keeper(node, partition, block),
-        input: told.to_owned(),
+fn mismatch(
+    node: NodeId,
+    partition: Partition,
+    block: BlockName,
+    input: &str,
+    expected: &str,
+    recorded: &str,
+) -> Mismatch {
+    Mismatch {
+        machine: store_name(node, partition, block),
+        input: input.to_owned(),
         expected: expected.to_owned(),
         recorded: recorded.to_owned(),
     }
@@ -256,50 +274,50 @@ fn short(version: VersionId) -> String {
     hex(&version.0)[..8].to_owned()
 }
 
-fn to_do(step: StoreStep) -> String {
+fn describe_pending(step: StoreStep) -> String {
     match step {
         StoreStep::Refer => "first the reference".to_owned(),
         StoreStep::Fill => "first the data".to_owned(),
         StoreStep::Look => "first a check of the data".to_owned(),
-        StoreStep::Answer(kept) => answer(kept),
+        StoreStep::Answer(kept) => describe_result(kept),
     }
 }
 
-fn done_in_words(step: StoreStep) -> String {
+fn describe_done(step: StoreStep) -> String {
     match step {
         StoreStep::Refer => "the reference was written".to_owned(),
         StoreStep::Fill => "the data was written".to_owned(),
         StoreStep::Look => "the data was checked".to_owned(),
-        StoreStep::Answer(kept) => answer(kept),
+        StoreStep::Answer(kept) => describe_result(kept),
     }
 }
 
-fn answer(kept: Kept) -> String {
+fn describe_result(kept: StoreReply) -> String {
     let what = match kept {
-        Kept::Both => "both are on disk",
-        Kept::NeedData => "the data is needed",
-        Kept::Neither => "no usable result",
+        StoreReply::Both => "both are on disk",
+        StoreReply::NeedData => "the data is needed",
+        StoreReply::Neither => "no usable result",
     };
     what.to_owned()
 }
 
-fn gone(dropped: Dropped) -> String {
+fn describe_dropped(dropped: DropOutcome) -> String {
     match dropped {
-        Dropped::Gone => "it is deleted".to_owned(),
-        Dropped::Replaced(mark) => format!("it is deleted, and a mark of {} µs takes its place", mark.since_us),
-        Dropped::Kept => "it is kept".to_owned(),
+        DropOutcome::Gone => "it is deleted".to_owned(),
+        DropOutcome::Replaced(mark) => format!("it is deleted, and a mark of {} µs takes its place", mark.since_us),
+        DropOutcome::Kept => "it is kept".to_owned(),
     }
 }
 
-fn held(held: Held) -> String {
+fn describe_held(held: ReferenceState) -> String {
     match held {
-        Held::Referenced => "it is referenced".to_owned(),
-        Held::Marked(mark) => format!("unreferenced since {} µs", mark.since_us),
-        Held::Unknown => "its state is unknown".to_owned(),
+        ReferenceState::Referenced => "it is referenced".to_owned(),
+        ReferenceState::Marked(mark) => format!("unreferenced since {} µs", mark.since_us),
+        ReferenceState::Unknown => "its state is unknown".to_owned(),
     }
 }
 
-fn verdict(placed: &Placed) -> String {
+fn verdict(placed: &PlacingStatus) -> String {
     let verdict = match placed.verdict {
         Verdict::Reached => "it is stored",
         Verdict::Pending => "more replies are needed",

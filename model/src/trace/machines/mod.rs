@@ -1,8 +1,8 @@
-//! State machines, taken again: each is told what it was told, and must say what it said.
+//! Replays state machines. Each receives its recorded inputs, and must produce the recorded outputs.
 
-pub(super) mod again;
 pub(super) mod attempt;
 pub(super) mod blocks;
 pub(super) mod deletion;
 pub(super) mod pages;
+pub(super) mod replayer;
 pub(super) mod sync;

@@ -1,7 +1,7 @@
-//! Listings, taken again.
+//! Replays listings.
 //!
-//! Beyond the steps themselves, it is checked that every replica was asked, once and before anybody was heard; that each
-//! was heard once; and that what it showed is in order and within the range that it was asked for.
+//! The replay also checks the driver: each replica was queried exactly once before the first reply, replied at most
+//! once, and returned rows in order and within the requested range.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
 use trellis_spec::trace::{ListingEvent, ListingRun, Omitted};
 
-use super::again::Again;
-use crate::trace::words::{self, Names, Words};
-use crate::trace::{Checked, Wrong};
+use super::replayer::Replayer;
+use crate::trace::describe::{self, Describer, ValueNames};
+use crate::trace::{MachineCounts, Mismatch};
 
-/// Values that a record leaves out.
-pub(super) struct Shapes;
+/// Describes the values that a record omits.
+pub(super) struct OmittedValues;
 
-impl Names for Shapes {
+impl ValueNames for OmittedValues {
     type Name = Omitted;
 
     fn name(&self, of: &Omitted) -> String {
@@ -32,80 +32,85 @@ impl Names for Shapes {
     }
 }
 
-type Said = ListingStep<RowKey, Omitted>;
+type Output = ListingStep<RowKey, Omitted>;
 
-/// What is known of a listing between two events.
+/// The replay state of a listing.
 struct Driver<'a> {
     run: &'a ListingRun,
-    again: Again<Listing<RowKey, Omitted, Sound>>,
-    asked: BTreeSet<NodeId>,
-    heard: BTreeSet<NodeId>,
+    replayer: Replayer<Listing<RowKey, Omitted, Sound>>,
+    queried: BTreeSet<NodeId>,
+    replied: BTreeSet<NodeId>,
     is_over: bool,
 }
 
-/// Takes a listing again, from its beginning to its end.
-pub(crate) fn listing(node: NodeId, run: &ListingRun) -> Result<Checked, Wrong> {
-    let (from, node) = (words::key(&run.from), words::node(node));
+/// Replays all events of a listing.
+pub(crate) fn listing(node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
+    let (from, node) = (describe::key(&run.from), describe::node(node));
     let name = format!("a listing from {from} in partition {} at {node}", run.partition.0);
     let mut driver = Driver {
         run,
-        again: Again::new(name, Listing::new(run.sets.clone(), run.counted)),
-        asked: BTreeSet::new(),
-        heard: BTreeSet::new(),
+        replayer: Replayer::new(name, Listing::new(run.sets.clone(), run.counted)),
+        queried: BTreeSet::new(),
+        replied: BTreeSet::new(),
         is_over: false,
     };
     for event in &run.events {
         match event {
-            ListingEvent::Asked(node) => driver.asked(*node)?,
-            ListingEvent::Scanned(from, page, recorded) => driver.scanned(*from, page, recorded)?,
-            ListingEvent::LeftOut => driver.again.checked.cut_off = 1,
+            ListingEvent::Asked(node) => driver.check_request(*node)?,
+            ListingEvent::Scanned(from, page, recorded) => driver.check_reply(*from, page, recorded)?,
+            ListingEvent::LeftOut => driver.replayer.checked.cut_off = 1,
         }
     }
-    Ok(driver.again.checked)
+    Ok(driver.replayer.checked)
 }
 
 impl Driver<'_> {
-    fn asked(&mut self, node: NodeId) -> Result<(), Wrong> {
+    fn check_request(&mut self, node: NodeId) -> Result<(), Mismatch> {
         let is_member = self.run.sets.members().contains(&node);
-        if is_member && self.heard.is_empty() && self.asked.insert(node) {
-            self.again.checked.sent += 1;
+        if is_member && self.replied.is_empty() && self.queried.insert(node) {
+            self.replayer.checked.sent += 1;
             return Ok(());
         }
         let (expected, recorded) = (
             "one request to each replica, before any reply",
-            format!("{} was queried", words::node(node)),
+            format!("{} was queried", describe::node(node)),
         );
-        Err(self.again.wrong("the range", expected, &recorded))
+        Err(self.replayer.mismatch("the range", expected, &recorded))
     }
 
-    fn scanned(&mut self, from: NodeId, page: &Scanned<RowKey, Omitted>, recorded: &Said) -> Result<(), Wrong> {
-        let told = || format!("{} shows {} rows", words::node(from), page.rows.len());
-        let must = |what: &str| Err(self.again.must(&told(), what));
+    fn check_reply(
+        &mut self,
+        from: NodeId,
+        page: &Scanned<RowKey, Omitted>,
+        recorded: &Output,
+    ) -> Result<(), Mismatch> {
+        let input = || format!("{} shows {} rows", describe::node(from), page.rows.len());
+        let invalid = |what: &str| Err(self.replayer.invalid_input(&input(), what));
         if self.is_over {
-            return must("nothing after the end");
+            return invalid("nothing after the end");
         }
-        if let Some(left_out) = self.run.sets.members().iter().find(|node| !self.asked.contains(node)) {
-            return must(&format!("{} queried as well", words::node(*left_out)));
+        if let Some(left_out) = self.run.sets.members().iter().find(|node| !self.queried.contains(node)) {
+            return invalid(&format!("{} queried as well", describe::node(*left_out)));
         }
-        if !self.asked.contains(&from) || self.heard.contains(&from) {
-            return must("replies only from queried nodes, and one from each");
+        if !self.queried.contains(&from) || self.replied.contains(&from) {
+            return invalid("replies only from queried nodes, and one from each");
         }
         let limit = usize::try_from(self.run.limit).unwrap_or(usize::MAX);
         let keys = page.rows.iter().map(|(key, _)| key);
         let (first, end) = (Some(&self.run.from), Some(&self.run.to));
         if page.rows.len() > limit.max(1) || !is_in_order(keys, first, end, page.bound.as_ref()) {
-            return must("rows in order, of the range that was requested, within the limit");
+            return invalid("rows in order, of the range that was requested, within the limit");
         }
-        self.heard.insert(from);
-        let differing = |one: &Said, other: &Said| words::differing(one, other, said, rows);
-        let step = self.again.machine.on_scanned(from, page.clone());
-        self.again.said(told, &step, recorded, differing)?;
+        self.replied.insert(from);
+        let differing = |one: &Output, other: &Output| describe::differing(one, other, describe_output, rows);
+        let step = self.replayer.machine.on_scanned(from, page.clone());
+        self.replayer.check_output(input, &step, recorded, differing)?;
         self.is_over = step != ListingStep::Wait;
         Ok(())
     }
 }
 
-/// Are these keys of a range in order, and do they end below the bound?
+/// Returns whether the keys are strictly increasing, start at or after `first`, and are below both `end` and `bound`.
 pub(crate) fn is_in_order<'a>(
     keys: impl Iterator<Item = &'a RowKey>,
     first: Option<&RowKey>,
@@ -123,8 +128,8 @@ pub(crate) fn is_in_order<'a>(
     end.is_none_or(ends) && bound.is_none_or(ends)
 }
 
-/// The first row of two pages that differs, in words.
-fn rows(expected: &Said, recorded: &Said) -> Option<(String, String)> {
+/// Describes the first row in which two pages differ.
+fn rows(expected: &Output, recorded: &Output) -> Option<(String, String)> {
     let (ListingStep::Done(expected), ListingStep::Done(recorded)) = (expected, recorded) else {
         return None;
     };
@@ -133,7 +138,7 @@ fn rows(expected: &Said, recorded: &Said) -> Option<(String, String)> {
     rows.find(|(one, other)| one != other)
 }
 
-fn said(step: &Said) -> String {
+fn describe_output(step: &Output) -> String {
     match step {
         ListingStep::Wait => "wait".to_owned(),
         ListingStep::Overtaken => "another deletion took over".to_owned(),
@@ -141,7 +146,7 @@ fn said(step: &Said) -> String {
             let end = page
                 .bound
                 .as_ref()
-                .map_or("the end".to_owned(), |bound| words::key(bound));
+                .map_or("the end".to_owned(), |bound| describe::key(bound));
             let (rows, suspects) = (page.rows.len(), page.suspects.len());
             format!("a page of {rows} rows up to {end}, {suspects} of them to be read again")
         }
@@ -150,11 +155,11 @@ fn said(step: &Said) -> String {
 
 fn row(page: &Page<RowKey, Omitted>, key: &RowKey) -> String {
     let held = page.rows.get(key);
-    let held = held.map_or("nothing".to_owned(), |held| Words(&Shapes).held(held));
-    let again = if page.suspects.contains(key) {
+    let held = held.map_or("nothing".to_owned(), |held| Describer(&OmittedValues).held(held));
+    let suffix = if page.suspects.contains(key) {
         ", to be read again"
     } else {
         ""
     };
-    format!("{} is {held}{again}", words::key(key))
+    format!("{} is {held}{suffix}", describe::key(key))
 }

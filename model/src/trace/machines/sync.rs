@@ -1,9 +1,12 @@
-//! Syncs, taken again.
+//! Replays syncs.
 //!
-//! Beyond the steps themselves, it is checked that the driver told a sync next what it had asked for: that a floor was
-//! raised, that rows were copied, a stamp above the one that was named; that answers came only from nodes that it pulls from
-//! or settles at, one for each request; and that what a source handed out is in order and begins where it was to. That the
-//! floor and the rows are there is what the steps on these rows show.
+//! The replay also checks the driver:
+//!
+//! - After the sync requested a raised purge watermark, copied rows or a fresh stamp, that result was its next input.
+//! - Replies came only from the nodes that the sync pulls from or settles on, at most one per request.
+//! - Each source returned its rows in order, starting at the requested key.
+//!
+//! Whether the watermark and the rows were stored is checked by later steps on those rows.
 
 use std::collections::BTreeSet;
 
@@ -16,32 +19,32 @@ use trellis_spec::row::{RowKey, gate_and_fence_keys};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{Omitted, SyncEvent, SyncInput, SyncRun, sync_step};
 
-use super::again::Again;
-use super::pages::{Shapes, is_in_order};
-use crate::trace::words::{self, Words};
-use crate::trace::{Checked, Wrong};
+use super::pages::{OmittedValues, is_in_order};
+use super::replayer::Replayer;
+use crate::trace::describe::{self, Describer};
+use crate::trace::{MachineCounts, Mismatch};
 
-type Said = SyncStep<RowKey, Omitted, Announcement>;
+type Output = SyncStep<RowKey, Omitted, Announcement>;
 
-/// What is known of a sync between two events.
+/// The replay state of a sync.
 struct Driver<'a> {
     run: &'a SyncRun,
-    again: Again<Sync<RowKey, Omitted, Sound>>,
-    /// What it said last.
-    last: Option<Said>,
-    /// The newest stamp that it was given.
+    replayer: Replayer<Sync<RowKey, Omitted, Sound>>,
+    /// The last output of the sync.
+    last: Option<Output>,
+    /// The newest stamp that the sync received.
     stamp: Stamp,
-    /// Where the last page was to begin.
+    /// The key at which the last requested page starts.
     from: Option<RowKey>,
-    /// Requests that were not answered, by round and node.
+    /// The requests without a reply, by round and node.
     open: BTreeSet<(u32, NodeId)>,
 }
 
-/// Takes a sync again, from its beginning to its end.
-pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<Checked, Wrong> {
-    let (partition, node) = (run.sources.partition().0, words::node(node));
+/// Replays all events of a sync.
+pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatch> {
+    let (partition, node) = (run.sources.partition().0, describe::node(node));
     let name = format!("a sync of partition {partition} at {node}");
-    // Only the sync of a node that is not open yet starts elsewhere than at the first row.
+    // A sync starts at the first row, unless its node is entering the partition and does not serve it yet.
     let sync = match run.events.first() {
         Some(SyncEvent::Told(_, SyncStep::Pull { from: Some(_), .. })) => {
             Sync::entering(run.sources.clone(), gate_and_fence_keys())
@@ -50,7 +53,7 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<Checked, Wrong> {
     };
     let mut driver = Driver {
         run,
-        again: Again::new(name, sync),
+        replayer: Replayer::new(name, sync),
         last: None,
         stamp: Stamp::ZERO,
         from: None,
@@ -59,79 +62,83 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<Checked, Wrong> {
     for event in &run.events {
         match event {
             SyncEvent::Told(input, recorded) => {
-                driver.may_be_told(input)?;
-                let step = sync_step(&driver.again.machine.on(input.clone()), |value| *value);
-                let differing = |one: &Said, other: &Said| words::differing(one, other, said, rows);
-                driver.again.said(|| heard(input), &step, recorded, differing)?;
-                driver.said(step);
+                driver.check_input(input)?;
+                let step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
+                let differing = |one: &Output, other: &Output| describe::differing(one, other, describe_output, rows);
+                driver
+                    .replayer
+                    .check_output(|| describe_input(input), &step, recorded, differing)?;
+                driver.record_output(step);
             }
-            SyncEvent::LeftOut => driver.again.checked.cut_off = 1,
+            SyncEvent::LeftOut => driver.replayer.checked.cut_off = 1,
         }
     }
-    Ok(driver.again.checked)
+    Ok(driver.replayer.checked)
 }
 
 impl Driver<'_> {
-    /// May this happen now?
-    fn may_be_told(&mut self, input: &SyncInput) -> Result<(), Wrong> {
-        let must = |what: &str| Err(self.again.must(&heard(input), what));
+    /// Checks that `input` is valid in the current state.
+    fn check_input(&mut self, input: &SyncInput) -> Result<(), Mismatch> {
+        let invalid = |what: &str| Err(self.replayer.invalid_input(&describe_input(input), what));
         match (&self.last, input) {
             (None, SyncInput::Start) => Ok(()),
-            (None, _) => must("the beginning first"),
-            (Some(_), SyncInput::Start) => must("only one beginning"),
-            (Some(SyncStep::Done(_)), _) => must("nothing after the end"),
+            (None, _) => invalid("the start as the first input"),
+            (Some(_), SyncInput::Start) => invalid("only one start"),
+            (Some(SyncStep::Done(_)), _) => invalid("nothing after the end"),
             (Some(SyncStep::Raise(_)), SyncInput::Raised) => Ok(()),
-            (Some(SyncStep::Raise(_)), _) => must("the floor raised first"),
+            (Some(SyncStep::Raise(_)), _) => invalid("the floor raised first"),
             (Some(SyncStep::Copy(rows)), SyncInput::Copied(blocked)) => {
                 let is_of_them = |of: &RowKey| rows.iter().any(|(key, _)| key == of);
                 match blocked.iter().all(|(key, _)| is_of_them(key)) {
                     true => Ok(()),
-                    false => must("only the rows that were to be copied"),
+                    false => invalid("only the rows that were to be copied"),
                 }
             }
-            (Some(SyncStep::Copy(_)), _) => must("the rows copied first"),
+            (Some(SyncStep::Copy(_)), _) => invalid("the rows copied first"),
             (Some(SyncStep::Again { above }), SyncInput::Again(stamp)) => {
                 let above = self.stamp.max(*above);
                 self.stamp = *stamp;
                 match *stamp > above {
                     true => Ok(()),
-                    false => must(&format!("a stamp above {}", words::stamp(above))),
+                    false => invalid(&format!("a stamp above {}", describe::stamp(above))),
                 }
             }
             (Some(SyncStep::Again { .. }), SyncInput::Rerouted) => Ok(()),
-            (Some(SyncStep::Again { .. }), _) => must("a retry first"),
+            (Some(SyncStep::Again { .. }), _) => invalid("a retry first"),
             (Some(SyncStep::Gated(_)), SyncInput::Gated(_)) => Ok(()),
-            (Some(SyncStep::Gated(_)), _) => must("the state of the bucket first"),
-            (Some(SyncStep::Wait | SyncStep::Pull { .. } | SyncStep::Ask(..)), input) => self.may_be_heard(input),
+            (Some(SyncStep::Gated(_)), _) => invalid("the state of the bucket first"),
+            (Some(SyncStep::Wait | SyncStep::Pull { .. } | SyncStep::Ask(..)), input) => {
+                self.check_input_while_waiting(input)
+            }
         }
     }
 
-    /// The same while it waits.
-    fn may_be_heard(&mut self, input: &SyncInput) -> Result<(), Wrong> {
-        let must = |what: &str| Err(self.again.must(&heard(input), what));
+    /// Checks that `input` is valid while the sync waits for replies.
+    fn check_input_while_waiting(&mut self, input: &SyncInput) -> Result<(), Mismatch> {
+        let invalid = |what: &str| Err(self.replayer.invalid_input(&describe_input(input), what));
         if let SyncInput::Pulled(round, from, _) | SyncInput::Reply(round, from, _) = input
             && !self.open.remove(&(*round, *from))
         {
-            return must("replies only from nodes queried in that round, and one from each");
+            return invalid("replies only from nodes queried in that round, and one from each");
         }
         match input {
             SyncInput::Pulled(_, _, page) => {
                 let keys = || page.rows.iter().map(|(key, _)| key);
                 if keys().any(|key| !self.run.extent.has(key)) {
-                    return must("rows of the leaves being synced");
+                    return invalid("rows of the leaves being synced");
                 }
                 match is_in_order(keys(), self.from.as_ref(), None, page.bound.as_ref()) {
                     true => Ok(()),
-                    false => must("rows in order, from the requested position"),
+                    false => invalid("rows in order, from the requested position"),
                 }
             }
             SyncInput::Reply(..) | SyncInput::Patience | SyncInput::Rerouted => Ok(()),
-            SyncInput::Start | SyncInput::Raised | SyncInput::Copied(_) => must("only requested rows"),
-            SyncInput::Again(_) | SyncInput::Gated(_) => must("only requested rows"),
+            SyncInput::Start | SyncInput::Raised | SyncInput::Copied(_) => invalid("only requested rows"),
+            SyncInput::Again(_) | SyncInput::Gated(_) => invalid("only requested rows"),
         }
     }
 
-    fn said(&mut self, step: Said) {
+    fn record_output(&mut self, step: Output) {
         let sources = &self.run.sources;
         match &step {
             SyncStep::Pull { round, from } => {
@@ -152,11 +159,11 @@ impl Driver<'_> {
     }
 }
 
-fn heard(input: &SyncInput) -> String {
+fn describe_input(input: &SyncInput) -> String {
     match input {
-        SyncInput::Start => "begin".to_owned(),
+        SyncInput::Start => "start".to_owned(),
         SyncInput::Pulled(round, from, page) => {
-            let (from, floor) = (words::node(*from), words::stamp(page.floor));
+            let (from, floor) = (describe::node(*from), describe::stamp(page.floor));
             format!(
                 "{from} returns {} rows in round {round}, floor {floor}",
                 page.rows.len()
@@ -165,19 +172,19 @@ fn heard(input: &SyncInput) -> String {
         SyncInput::Raised => "the floor is raised".to_owned(),
         SyncInput::Rerouted => "the row was settled through the shard map".to_owned(),
         SyncInput::Copied(blocked) => format!("the rows are copied, except {}", blocked.len()),
-        SyncInput::Again(stamp) => format!("continue under {}", words::stamp(*stamp)),
+        SyncInput::Again(stamp) => format!("continue under {}", describe::stamp(*stamp)),
         SyncInput::Reply(round, from, reply) => {
-            let reply = Words(&Shapes).reply(reply);
-            format!("{} to round {round}: {reply}", words::node(*from))
+            let reply = Describer(&OmittedValues).reply(reply);
+            format!("{} to round {round}: {reply}", describe::node(*from))
         }
-        SyncInput::Patience => "there was ample time".to_owned(),
+        SyncInput::Patience => "straggler timeout".to_owned(),
         SyncInput::Gated(GatedRow::BucketThere) => "the bucket of the row exists".to_owned(),
         SyncInput::Gated(GatedRow::BucketGone) => "the bucket of the row is deleted".to_owned(),
     }
 }
 
-/// The first row of two steps that differs, in words.
-fn rows(expected: &Said, recorded: &Said) -> Option<(String, String)> {
+/// Describes the first row in which two steps differ.
+fn rows(expected: &Output, recorded: &Output) -> Option<(String, String)> {
     let (SyncStep::Copy(expected), SyncStep::Copy(recorded)) = (expected, recorded) else {
         return None;
     };
@@ -185,27 +192,27 @@ fn rows(expected: &Said, recorded: &Said) -> Option<(String, String)> {
     rows.next().map(|(one, other)| (row(one), row(other)))
 }
 
-fn said(step: &Said) -> String {
+fn describe_output(step: &Output) -> String {
     match step {
         SyncStep::Wait => "wait".to_owned(),
         SyncStep::Pull { round, from } => {
             let from = from
                 .as_ref()
-                .map_or("the beginning".to_owned(), |from| words::key(from));
+                .map_or("the beginning".to_owned(), |from| describe::key(from));
             format!("pull from {from} in round {round}")
         }
-        SyncStep::Raise(floor) => format!("raise the floor to {}", words::stamp(*floor)),
+        SyncStep::Raise(floor) => format!("raise the floor to {}", describe::stamp(*floor)),
         SyncStep::Copy(rows) => format!("copy {} rows", rows.len()),
         SyncStep::Ask(key, ask) => {
-            let request = Words(&Shapes).request(&ask.request);
-            format!("settle {} in round {}: {request}", words::key(key), ask.round)
+            let request = Describer(&OmittedValues).request(&ask.request);
+            format!("settle {} in round {}: {request}", describe::key(key), ask.round)
         }
-        SyncStep::Again { above } => format!("retry above {}", words::stamp(*above)),
-        SyncStep::Gated(key) => format!("query the state of the bucket of {}", words::key(key)),
-        SyncStep::Done(said) => format!("done: synced for layout {}", said.version.0),
+        SyncStep::Again { above } => format!("retry above {}", describe::stamp(*above)),
+        SyncStep::Gated(key) => format!("query the state of the bucket of {}", describe::key(key)),
+        SyncStep::Done(announcement) => format!("done: synced for layout {}", announcement.version.0),
     }
 }
 
 fn row((key, held): &(RowKey, Accepted<Omitted>)) -> String {
-    format!("{} is {}", words::key(key), Words(&Shapes).held(held))
+    format!("{} is {}", describe::key(key), Describer(&OmittedValues).held(held))
 }

@@ -1,7 +1,7 @@
-//! Electors, taken again; and what they promised and accepted, from step to step.
+//! Replays the steps of electors, and tracks their promises and accepted values.
 //!
-//! A step is given what the last one left. After a crash it is given that or something newer, as far as the node knew it to
-//! be durable.
+//! A step must receive the state that the previous step left. After a crash, it must receive the last state that was
+//! known to be durable, or a newer one.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Reply};
 use trellis_spec::trace::{Candidate, ElectorStep, Replacement};
 
-use crate::trace::Wrong;
+use crate::trace::Mismatch;
+use crate::trace::describe::{self, Describer, Layouts};
 use crate::trace::history::{Certainty, History};
-use crate::trace::words::{self, Layouts, Words};
 
 type Ballot = Cell<Candidate>;
 
@@ -22,35 +22,36 @@ type Ballot = Cell<Candidate>;
 pub(crate) struct Ballots(BTreeMap<LayoutVersion, History<Ballot>>);
 
 impl Ballots {
-    /// The node stopped in order and was started again.
+    /// Handles a restart after a clean shutdown.
     pub(crate) fn reopened(&mut self) {
         self.0.values_mut().for_each(History::reopened);
     }
 
-    /// The node crashed and was started again; every change up to this position was durable.
+    /// Handles a restart after a crash, at which all changes up to the position `durable` were durable.
     pub(crate) fn crashed(&mut self, durable: u64) {
         self.0.retain(|_, known| known.crashed(durable));
     }
 
-    /// Takes a step again.
-    pub(crate) fn step(&mut self, node: NodeId, step: &ElectorStep) -> Result<(), Wrong> {
-        let about = About { node, step };
-        about.taken_again()?;
-        // What is seen for the first time may have been changed before, where records are missing.
+    /// Replays a step.
+    pub(crate) fn step(&mut self, node: NodeId, step: &ElectorStep) -> Result<(), Mismatch> {
+        let context = Context { node, step };
+        context.replay()?;
+        // A state that is seen for the first time may result from an unrecorded change, so it does not count as
+        // durable.
         let first = || History::of(u64::MAX, step.cell.clone());
         let known = self.0.entry(step.version).or_insert_with(first);
         match known.certainty() {
             Certainty::Exact => {
                 let left = known.last();
                 if *left != step.cell {
-                    return Err(about.wrong(&format!("as it was left: {}", show(left)), &show(&step.cell)));
+                    return Err(context.mismatch(&format!("as it was left: {}", show(left)), &show(&step.cell)));
                 }
             }
             Certainty::AtLeast => {
                 let least = known.first();
                 if step.cell.promised < least.promised || step.cell.ballot() < least.ballot() {
                     let least = format!("as it was durable before the crash, or newer: {}", show(least));
-                    return Err(about.wrong(&least, &show(&step.cell)));
+                    return Err(context.mismatch(&least, &show(&step.cell)));
                 }
                 known.found(step.cell.clone());
             }
@@ -62,36 +63,39 @@ impl Ballots {
     }
 }
 
-/// A step, for those who find fault with it.
-struct About<'a> {
+/// The step being checked, which provides the context of a mismatch.
+struct Context<'a> {
     node: NodeId,
     step: &'a ElectorStep,
 }
 
-impl About<'_> {
-    fn taken_again(&self) -> Result<(), Wrong> {
+impl Context<'_> {
+    fn replay(&self) -> Result<(), Mismatch> {
         let step = self.step;
         let served = serve_elector::<Candidate, Sound>(&step.cell, &step.request);
         if (&served.reply, &served.changed) != (&step.reply, &step.changed) {
-            let told = |reply: &Reply<Candidate>, changed: &Option<Ballot>| {
+            let outcome = |reply: &Reply<Candidate>, changed: &Option<Ballot>| {
                 let then = changed.as_ref().map_or("as it was".to_owned(), show);
-                format!("{}; it is then: {then}", Words(&Layouts).reply(reply))
+                format!("{}; it is then: {then}", Describer(&Layouts).reply(reply))
             };
-            return Err(self.wrong(&told(&served.reply, &served.changed), &told(&step.reply, &step.changed)));
+            return Err(self.mismatch(
+                &outcome(&served.reply, &served.changed),
+                &outcome(&step.reply, &step.changed),
+            ));
         }
         match (&step.changed, step.kept) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_)) => Ok(()),
-            (None, Replacement::Replaced(_) | Replacement::NotTaken) => Err(self.wrong("no change", "one")),
+            (None, Replacement::Replaced(_) | Replacement::NotTaken) => Err(self.mismatch("no change", "one")),
             (Some(changed), Replacement::AsItWas | Replacement::NotTaken) => {
-                Err(self.wrong(&format!("a change to {}", show(changed)), "none"))
+                Err(self.mismatch(&format!("a change to {}", show(changed)), "none"))
             }
         }
     }
 
-    fn wrong(&self, expected: &str, recorded: &str) -> Wrong {
-        let (step, node) = (self.step, words::node(self.node));
-        let request = Words(&Layouts).request(&step.request);
-        Wrong {
+    fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
+        let (step, node) = (self.step, describe::node(self.node));
+        let request = Describer(&Layouts).request(&step.request);
+        Mismatch {
             machine: format!("the elector of layout {} at {node}", step.version.0),
             input: format!("{request} when it held {}", show(&step.cell)),
             expected: expected.to_owned(),
@@ -101,5 +105,5 @@ impl About<'_> {
 }
 
 fn show(ballot: &Ballot) -> String {
-    Words(&Layouts).cell(ballot)
+    Describer(&Layouts).cell(ballot)
 }

@@ -1,30 +1,31 @@
-//! Epoch fencing at replicas, repeated from the record.
+//! Replays epoch fencing on replicas.
 //!
-//! What it was shown is in the record, so that the rule can be asked again even if everything else is missing. Where
-//! replay knows what the node knew of layouts then, it also sees whether the node stood where its layouts say.
+//! A record contains all inputs of the rule, so it can be replayed without any other record. If the node's layout state
+//! at that time is known, the replay also checks that the inputs match that state.
 
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Admitted, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::trace::{Shown, TurnedAway};
+use trellis_spec::trace::{FencingInput, FencingRejection};
 
-use super::layouts::{Layouts, Moment};
-use crate::trace::{Wrong, words};
+use super::layouts::{Layouts, Snapshot};
+use crate::trace::{Mismatch, describe};
 
 /// A request, as epoch fencing saw it.
 pub(crate) struct Request<'a> {
     node: NodeId,
     partition: Partition,
     key: &'a [u8],
-    shown: Shown,
+    shown: FencingInput,
 }
 
-/// The answer of epoch fencing: for a request that may pass, the view and the layout of entering.
-pub(crate) type Said = Result<(View, LayoutVersion), TurnedAway>;
+/// The decision of epoch fencing. An admission includes the view, and the layout at which the node entered the
+/// partition.
+pub(crate) type Decision = Result<(View, LayoutVersion), FencingRejection>;
 
 impl<'a> Request<'a> {
-    /// Somebody came with this.
-    pub(crate) fn of(node: NodeId, partition: Partition, key: &'a [u8], shown: Shown) -> Self {
+    /// Describes a request that `node` received.
+    pub(crate) fn of(node: NodeId, partition: Partition, key: &'a [u8], shown: FencingInput) -> Self {
         Request {
             node,
             partition,
@@ -33,40 +34,41 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Is it known what the node knew of layouts then?
+    /// Returns whether the node's layout state at the time of the request is known.
     pub(crate) fn is_known(&self, layouts: &Layouts) -> bool {
         layouts.at(self.shown.known_at).is_some()
     }
 
-    /// Asks epoch fencing again, which said this; returns the proof for a request that may pass.
-    pub(crate) fn repeat(&self, layouts: &Layouts, recorded: Said) -> Result<Option<Admitted>, Wrong> {
-        let moment = layouts.at(self.shown.known_at);
-        if let Some(moment) = moment {
-            self.stands_as_known(moment)?;
+    /// Replays epoch fencing, and compares its decision with `recorded`. Returns the proof of admission, if there is
+    /// one.
+    pub(crate) fn replay(&self, layouts: &Layouts, recorded: Decision) -> Result<Option<Admitted>, Mismatch> {
+        let snapshot = layouts.at(self.shown.known_at);
+        if let Some(snapshot) = snapshot {
+            self.check_against_snapshot(snapshot)?;
         }
-        let is_other = match moment {
-            Some(moment) => {
-                let Shown {
+        let is_other = match snapshot {
+            Some(snapshot) => {
+                let FencingInput {
                     footing, asked, newest, ..
                 } = self.shown;
-                footing.is_contradicted(moment.mark(), asked, newest)
+                footing.is_contradicted(snapshot.mark(), asked, newest)
             }
-            None => recorded == Err(TurnedAway::OtherLayouts),
+            None => recorded == Err(FencingRejection::OtherLayouts),
         };
         let admitted = if is_other {
-            Err(TurnedAway::OtherLayouts)
+            Err(FencingRejection::OtherLayouts)
         } else {
-            self.judge().map_err(TurnedAway::Refused)
+            self.evaluate().map_err(FencingRejection::Refused)
         };
-        let expected: Said = admitted.map(|admitted| (admitted.view(), admitted.entered()));
+        let expected: Decision = admitted.map(|admitted| (admitted.view(), admitted.entered()));
         if expected != recorded {
-            return Err(self.wrong(&said(&expected), &said(&recorded)));
+            return Err(self.mismatch(&describe_decision(&expected), &describe_decision(&recorded)));
         }
         Ok(admitted.ok())
     }
 
-    fn judge(&self) -> Result<Admitted, Refusal> {
-        let Shown {
+    fn evaluate(&self) -> Result<Admitted, Refusal> {
+        let FencingInput {
             footing, asked, opened, ..
         } = self.shown;
         let admitted = footing.admit::<Sound>(self.partition, asked)?;
@@ -74,17 +76,17 @@ impl<'a> Request<'a> {
         if is_open { Ok(admitted) } else { Err(Refusal::Entering) }
     }
 
-    fn stands_as_known(&self, moment: &Moment) -> Result<(), Wrong> {
-        let footing = moment.footing(self.node, self.partition);
+    fn check_against_snapshot(&self, snapshot: &Snapshot) -> Result<(), Mismatch> {
+        let footing = snapshot.fencing_state(self.node, self.partition);
         if footing != self.shown.footing {
-            return Err(self.wrong(
-                &format!("according to its layouts: {}", words::footing(footing)),
-                &words::footing(self.shown.footing),
+            return Err(self.mismatch(
+                &format!("according to its layouts: {}", describe::fencing_state(footing)),
+                &describe::fencing_state(self.shown.footing),
             ));
         }
-        let synced = moment.synced(self.partition, self.node);
+        let synced = snapshot.synced(self.partition, self.node);
         match self.shown.opened {
-            Some(opened) if opened.synced != synced => Err(self.wrong(
+            Some(opened) if opened.synced != synced => Err(self.mismatch(
                 &format!("as received: synced for layout {}", synced.0),
                 &format!("synced for layout {}", opened.synced.0),
             )),
@@ -92,9 +94,9 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn wrong(&self, expected: &str, recorded: &str) -> Wrong {
-        let (key, partition, node) = (words::key(self.key), self.partition.0, words::node(self.node));
-        let Shown {
+    fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
+        let (key, partition, node) = (describe::key(self.key), self.partition.0, describe::node(self.node));
+        let FencingInput {
             footing,
             asked,
             newest,
@@ -105,13 +107,13 @@ impl<'a> Request<'a> {
             let (synced, raised) = (opened.synced.0, opened.raised.0);
             format!(", synced for layout {synced}, floor raised for layout {raised}")
         });
-        Wrong {
+        Mismatch {
             machine: format!("epoch fencing of partition {partition} at {node}, for {key}"),
             input: format!(
                 "a request under {} and layout {:016x}, node state: {}{opened}",
-                words::view(asked),
+                describe::view(asked),
                 newest.0,
-                words::footing(footing)
+                describe::fencing_state(footing)
             ),
             expected: expected.to_owned(),
             recorded: recorded.to_owned(),
@@ -119,17 +121,23 @@ impl<'a> Request<'a> {
     }
 }
 
-fn said(said: &Said) -> String {
-    match said {
-        Ok((view, entered)) => format!("admitted under {}, entered at layout {}", words::view(*view), entered.0),
-        Err(TurnedAway::Refused(Refusal::Stale(view))) => format!("rejected: the node has seen {}", words::view(*view)),
-        Err(TurnedAway::Refused(Refusal::NeedLayout(version))) => {
+fn describe_decision(decision: &Decision) -> String {
+    match decision {
+        Ok((view, entered)) => format!(
+            "admitted under {}, entered at layout {}",
+            describe::view(*view),
+            entered.0
+        ),
+        Err(FencingRejection::Refused(Refusal::Stale(view))) => {
+            format!("rejected: the node has seen {}", describe::view(*view))
+        }
+        Err(FencingRejection::Refused(Refusal::NeedLayout(version))) => {
             format!("rejected: the node does not know layout {}", version.0)
         }
-        Err(TurnedAway::Refused(Refusal::NotOwner(view))) => {
-            format!("rejected: the node has no role under {}", words::view(*view))
+        Err(FencingRejection::Refused(Refusal::NotOwner(view))) => {
+            format!("rejected: the node has no role under {}", describe::view(*view))
         }
-        Err(TurnedAway::Refused(Refusal::Entering)) => "rejected: the node does not know its floor".to_owned(),
-        Err(TurnedAway::OtherLayouts) => "rejected: the layout is known with different content".to_owned(),
+        Err(FencingRejection::Refused(Refusal::Entering)) => "rejected: the node does not know its floor".to_owned(),
+        Err(FencingRejection::OtherLayouts) => "rejected: the layout is known with different content".to_owned(),
     }
 }

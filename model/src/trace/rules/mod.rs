@@ -1,8 +1,8 @@
-//! Rules, taken again: single steps, each of which was given what the one before had left.
+//! Replays rules: single steps, each of which must receive the state that the previous step left.
 
 pub(super) mod elector;
 pub(super) mod fencing;
-pub(super) mod forgetting;
 pub(super) mod layouts;
+pub(super) mod purge;
 pub(super) mod rows;
 pub(super) mod scans;

@@ -1,8 +1,8 @@
-//! The rule of rows, taken again; and the rows of a node from step to step.
+//! Replays the register's rule on replicas, and tracks a node's rows.
 //!
-//! A step is given the row that the last one left, for nothing changes it besides but a sync, and forgetting its
-//! tombstone, and both are recorded. After a crash it may be given an older one, as [`History`] has it. Where a row is gone,
-//! the floor that the step was given has to stand for its tombstone.
+//! A step must receive the row that the previous step left, because only syncs and tombstone purges change a row
+//! otherwise, and both are recorded. After a crash, it may receive an older row, as described for [`History`]. If the
+//! row was purged, the purge watermark (floor) that the step receives must cover its tombstone.
 
 use std::collections::BTreeMap;
 
@@ -16,64 +16,64 @@ use trellis_spec::row::{Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone;
 use trellis_spec::trace::{
-    self, Aftermath, ForgottenRow, Mention, Omitted, PageOf, RaisedFloor, Replacement, ReportStep, RowStep,
+    self, Omitted, PageOf, PurgedRow, RaisedFloor, Replacement, ReportStep, RowCommit, RowStep, ValueRef,
 };
 
-use super::forgetting::Floors;
+use super::purge::Floors;
 use super::scans;
-use crate::trace::Wrong;
+use crate::trace::Mismatch;
+use crate::trace::describe::{self, Describer};
 use crate::trace::history::{Certainty, History};
-use crate::trace::machines::attempt::Language;
-use crate::trace::words::{self, Words};
+use crate::trace::machines::attempt::ValueTable;
 
-/// A row, as long as the node stays where it is.
-pub(super) type Place = (Partition, LayoutVersion, RowKey);
+/// Identifies a row by its partition, the layout at which the node entered the partition, and its key.
+pub(super) type RowId = (Partition, LayoutVersion, RowKey);
 
 /// The rows of one node.
 #[derive(Default)]
 pub(crate) struct Rows {
-    known: BTreeMap<Place, History<State>>,
+    known: BTreeMap<RowId, History<State>>,
     floors: Floors,
     /// Every change up to this position was durable.
     durable: u64,
 }
 
-/// What a row may be.
+/// A possible state of a row.
 struct State {
     cell: Cell<Row>,
-    /// Where nothing is held, the floor is at least this one.
+    /// A lower bound for the purge watermark, which applies if the row holds no value.
     floor: Stamp,
-    /// A reader that began when every change up to this position was durable saw this, or what came after.
+    /// A reader that started after this log position became durable sees this state or a later one.
     visible_from: u64,
 }
 
 impl Rows {
-    /// Every change up to this position was durable.
+    /// Returns the log position up to which all changes are known to be durable.
     pub(crate) fn durable(&self) -> u64 {
         self.durable
     }
 
-    /// Something is missing here.
-    pub(crate) fn forget(&mut self) {
+    /// Discards all tracked state after a gap in the trace.
+    pub(crate) fn reset(&mut self) {
         self.known.clear();
         self.floors = Floors::default();
-        // A life may have ended there: positions of one say nothing of the next.
+        // The node may have restarted during the gap, and log positions are not comparable across restarts.
         self.durable = 0;
     }
 
-    /// A row is another one now.
-    pub(crate) fn forget_row(&mut self, place: Place) {
+    /// Stops tracking a row that a sync has replaced.
+    pub(crate) fn untrack_row(&mut self, place: RowId) {
         self.known.remove(&place);
     }
 
-    /// What the node held of a partition since it entered there at this layout is being deleted.
+    /// Stops tracking a partition whose rows the node is deleting. `entered` is the layout at which it entered.
     pub(crate) fn cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
         self.known
             .retain(|(of, since, _), _| *of != partition || Some(*since) != entered);
         self.floors.cleared(partition, entered);
     }
 
-    /// The node stopped in order and was started again.
+    /// Handles a restart after a clean shutdown.
     pub(crate) fn reopened(&mut self) {
         for known in self.known.values_mut() {
             known.reopened();
@@ -83,40 +83,40 @@ impl Rows {
         self.durable = 0;
     }
 
-    /// The node crashed and was started again.
+    /// Handles a restart after a crash.
     pub(crate) fn crashed(&mut self) {
         self.known.retain(|_, known| known.crashed(self.durable));
         self.floors.crashed(self.durable);
         self.durable = 0;
     }
 
-    /// Takes a step again, for which the node was admitted; whether its row was known.
+    /// Replays an admitted step, and returns whether its row was already tracked.
     pub(crate) fn step<R: Rules>(
         &mut self,
         node: NodeId,
         admitted: &Admitted,
         step: &RowStep,
-        aftermath: Aftermath,
-    ) -> Result<bool, Wrong> {
-        let about = About { node, step };
-        about.taken_again::<R>(admitted)?;
-        about.is_kept(aftermath.kept)?;
+        aftermath: RowCommit,
+    ) -> Result<bool, Mismatch> {
+        let context = Context { node, step };
+        context.replay::<R>(admitted)?;
+        context.check_stored(aftermath.kept)?;
         let cell = step.values.read(|mut row| trace::cell(&step.cell, &mut row))?;
-        about.is_whole(&cell)?;
-        self.gate_is_as_left(&about)?;
-        if let Some((expected, recorded)) = self.floors.mistaken(step) {
-            return Err(about.wrong(&expected, &recorded));
+        context.check_body(&cell)?;
+        self.check_gate(&context)?;
+        if let Some((expected, recorded)) = self.floors.find_mismatch(step) {
+            return Err(context.mismatch(&expected, &recorded));
         }
         let place = (step.partition, step.entered, step.key.clone());
         self.durable = self.durable.max(aftermath.durable);
-        // When more than this was durable, the step had been taken.
+        // The step was taken before any later position became durable.
         let seen = aftermath.durable.saturating_add(1);
         let known = self.known.get_mut(&place);
         let is_known = known.is_some();
         let known = match known {
             Some(known) => {
-                is_left(known, &about, &cell, seen)?;
-                known.leave_out_before(self.durable);
+                check_continuity(known, &context, &cell, seen)?;
+                known.discard_before(self.durable);
                 known
             }
             None => {
@@ -132,18 +132,18 @@ impl Rows {
         Ok(is_known)
     }
 
-    /// The node enters partitions.
+    /// Records that the node entered these partitions.
     pub(crate) fn entered(&mut self, epochs: Vec<(Partition, LayoutVersion)>, position: u64) {
         self.floors.entered(epochs, position);
     }
 
-    /// A sync raised a floor.
-    pub(crate) fn raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Wrong> {
+    /// Checks and records a purge watermark that a sync raised.
+    pub(crate) fn raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
         self.floors.raised(node, step)
     }
 
-    /// Was that reported of rows which their steps left there?
-    pub(crate) fn reported(&self, node: NodeId, step: &ReportStep) -> Result<(), Wrong> {
+    /// Checks that a tombstone report matches the rows that earlier steps left.
+    pub(crate) fn check_report(&self, node: NodeId, step: &ReportStep) -> Result<(), Mismatch> {
         for (key, held) in &step.held {
             let known = self.known.get(&(step.partition, step.entered, key.clone()));
             let known = known.filter(|known| known.certainty() == Certainty::Exact);
@@ -151,55 +151,56 @@ impl Rows {
                 continue;
             };
             if tombstone::report(left) != *held {
-                return Err(Wrong {
+                return Err(Mismatch {
                     machine: replica(key, step.partition, node),
-                    input: format!("tombstone report requested for a purge: {}", words::cell(left)),
-                    expected: format!("held under {}", words::stamp(tombstone::report(left))),
-                    recorded: format!("held under {}", words::stamp(*held)),
+                    input: format!("tombstone report requested for a purge: {}", describe::cell(left)),
+                    expected: format!("held under {}", describe::stamp(tombstone::report(left))),
+                    recorded: format!("held under {}", describe::stamp(*held)),
                 });
             }
         }
         Ok(())
     }
 
-    /// The tombstone of a row was forgotten.
-    pub(crate) fn forgotten(&mut self, node: NodeId, gone: ForgottenRow) -> Result<(), Wrong> {
-        let ForgottenRow { tombstone, floor, .. } = gone;
-        self.floors.is((gone.partition, gone.entered), floor, gone.position);
+    /// Checks and records the purge of a row's tombstone.
+    pub(crate) fn check_purge(&mut self, node: NodeId, gone: PurgedRow) -> Result<(), Mismatch> {
+        let PurgedRow { tombstone, floor, .. } = gone;
+        self.floors
+            .raise_to((gone.partition, gone.entered), floor, gone.position);
         let place = (gone.partition, gone.entered, gone.key);
         let Some(known) = self.known.get_mut(&place) else {
             return Ok(());
         };
         let left = known.last();
-        let may_go = match known.certainty() {
-            Certainty::Exact => tombstone::forgotten::<Row, Sound>(&left.cell, floor, tombstone) == Some(floor),
+        let is_removable = match known.certainty() {
+            Certainty::Exact => tombstone::floor_after_purge::<Row, Sound>(&left.cell, floor, tombstone) == Some(floor),
             Certainty::AtLeast => tombstone >= left.cell.reports(left.floor) && floor >= tombstone,
         };
-        if !may_go {
+        if !is_removable {
             let (partition, _, key) = &place;
-            return Err(Wrong {
+            return Err(Mismatch {
                 machine: replica(key, *partition, node),
-                input: format!("purge the tombstone under {}", words::stamp(tombstone)),
-                expected: format!("that tombstone, where there is {}", words::cell(&left.cell)),
-                recorded: format!("it was purged, with the floor at {}", words::stamp(floor)),
+                input: format!("purge the tombstone under {}", describe::stamp(tombstone)),
+                expected: format!("that tombstone, where there is {}", describe::cell(&left.cell)),
+                recorded: format!("it was purged, with the floor at {}", describe::stamp(floor)),
             });
         }
         known.push(gone.position, State::of(Cell::default(), floor, gone.position));
         Ok(())
     }
 
-    /// Are the rows of a page what their steps left, as it was when the page began to be read or later?
-    pub(crate) fn shown(&self, page: &scans::About<'_>) -> Result<(), Wrong> {
+    /// Checks that each row of a page is in the state that it had when the scan started, or in a later one.
+    pub(crate) fn check_page(&self, page: &scans::Context<'_>) -> Result<(), Mismatch> {
         let step = page.step;
         if let PageOf::Pull { floor, .. } = step.of {
             let least = self.floors.least_at((step.partition, step.entered), step.durable);
             if floor < least {
-                let expected = format!("a floor of at least {}", words::stamp(least));
-                return Err(page.wrong(&expected, &words::stamp(floor)));
+                let expected = format!("a floor of at least {}", describe::stamp(least));
+                return Err(page.mismatch(&expected, &describe::stamp(floor)));
             }
         }
         let place = |key: &RowKey| (step.partition, step.entered, key.clone());
-        let is_of_it = |(partition, entered, key): &Place| {
+        let is_of_it = |(partition, entered, key): &RowId| {
             (*partition, *entered) == (step.partition, step.entered) && page.end().is_none_or(|end| key < end)
         };
         let read: BTreeMap<&RowKey, &Cell<Omitted>> = step.cells.iter().map(|(key, cell)| (key, cell)).collect();
@@ -210,10 +211,10 @@ impl Rows {
                 continue;
             };
             let read = read.get(key).map(|cell| (cell.promised, cell.ballot()));
-            is_shown(since, read, &step.of).map_err(|(expected, found)| {
-                let left = words::cell(&since[0].1.cell);
-                let key = words::key(key);
-                page.wrong(&format!("{expected}, where {key} was: {left}"), &found)
+            check_page_row(since, read, &step.of).map_err(|(expected, found)| {
+                let left = describe::cell(&since[0].1.cell);
+                let key = describe::key(key);
+                page.mismatch(&format!("{expected}, where {key} was: {left}"), &found)
             })?;
         }
         let PageOf::Scan {
@@ -238,13 +239,17 @@ impl Rows {
             return Ok(());
         }
         let left = gate_of(&since[0].1.cell);
-        let expected = format!("the gate {:?} under {}, or newer", left.gate, words::stamp(left.ballot));
-        Err(page.wrong(&expected, "another gate"))
+        let expected = format!(
+            "the gate {:?} under {}, or newer",
+            left.gate,
+            describe::stamp(left.ballot)
+        );
+        Err(page.mismatch(&expected, "another gate"))
     }
 
-    /// The gate is a row as well, and the step saw it in the same moment.
-    fn gate_is_as_left(&self, about: &About<'_>) -> Result<(), Wrong> {
-        let step = about.step;
+    /// Checks the gate that a step saw. The gate is also a row, and is read atomically with the step's row.
+    fn check_gate(&self, context: &Context<'_>) -> Result<(), Mismatch> {
+        let step = context.step;
         let Some(key) = &step.gate_key else { return Ok(()) };
         let place = (step.partition, step.entered, key.clone());
         let known = self.known.get(&place);
@@ -258,39 +263,39 @@ impl Rows {
         let expected = format!(
             "the gate as it was left: {:?} under {}",
             left.gate,
-            words::stamp(left.ballot)
+            describe::stamp(left.ballot)
         );
-        let recorded = format!("{:?} under {}", step.gate.gate, words::stamp(step.gate.ballot));
-        Err(about.wrong(&expected, &recorded))
+        let recorded = format!("{:?} under {}", step.gate.gate, describe::stamp(step.gate.ballot));
+        Err(context.mismatch(&expected, &recorded))
     }
 }
 
 impl State {
     fn of(cell: Cell<Row>, floor: Stamp, visible_from: u64) -> Self {
         State {
-            cell: headed(cell),
+            cell: without_body(cell),
             floor,
             visible_from,
         }
     }
 
-    /// The stamps of what is promised and held.
+    /// Returns the promised ballot and the ballot of the accepted value.
     fn stamps(&self) -> (Stamp, Stamp) {
         (self.cell.promised, self.cell.ballot())
     }
 
-    /// What must be at least the floor, where the row is not there.
+    /// Returns the lowest purge watermark that is valid if the row is absent.
     fn floor_without(&self) -> Stamp {
-        tombstone::deleted(&self.cell).unwrap_or(self.floor)
+        tombstone::tombstone_ballot(&self.cell).unwrap_or(self.floor)
     }
 
-    /// Need the row not be there? It may have been forgotten since.
-    fn may_be_gone(&self) -> bool {
-        self.cell == Cell::default() || tombstone::deleted(&self.cell).is_some()
+    /// Returns whether the row may be absent, because it is empty or is a tombstone that may have been purged.
+    fn may_be_absent(&self) -> bool {
+        self.cell == Cell::default() || tombstone::tombstone_ballot(&self.cell).is_some()
     }
 }
 
-/// The gate that a row is.
+/// Interprets a row as a gate.
 fn gate_of(cell: &Cell<Row>) -> GateState {
     let gate = match cell.accepted.as_ref().and_then(|held| held.content.live()) {
         Some(Row::Gate(gate)) => *gate,
@@ -302,51 +307,57 @@ fn gate_of(cell: &Cell<Row>) -> GateState {
     }
 }
 
-/// What somebody may have seen of a row who began to read when every change up to this position was durable. Never empty;
-/// nothing: it is not known.
+/// Returns the states of a row that a reader may have seen, if it started when all changes up to `durable` were
+/// durable. The slice is never empty. Returns `None` if the states are unknown.
 fn visible(known: &History<State>, durable: u64) -> Option<&[(u64, State)]> {
     let states = known.states();
     let first = states.iter().rposition(|(_, state)| state.visible_from <= durable)?;
     (known.certainty() == Certainty::Exact).then(|| &states[first..])
 }
 
-/// May a page show these stamps of a row that was one of these? If not: what had to be, and what was.
-fn is_shown(since: &[(u64, State)], read: Option<(Stamp, Stamp)>, of: &PageOf) -> Result<(), (String, String)> {
+/// Checks that a page may show the stamps `read` for a row that was in one of the states `since`. The error describes
+/// the expected and the recorded row.
+fn check_page_row(since: &[(u64, State)], read: Option<(Stamp, Stamp)>, of: &PageOf) -> Result<(), (String, String)> {
     let states = || since.iter().map(|(_, state)| state);
     let Some((promised, held)) = read else {
-        let gone = states().filter(|state| state.may_be_gone());
+        let gone = states().filter(|state| state.may_be_absent());
         let Some(least) = gone.map(State::floor_without).min() else {
             return Err(("that row, or newer".to_owned(), "it is not among the rows".to_owned()));
         };
         return match of {
             PageOf::Pull { floor, .. } if *floor < least => {
-                let expected = format!("the tombstone, or a floor of at least {}", words::stamp(least));
-                Err((expected, format!("the floor {}", words::stamp(*floor))))
+                let expected = format!("the tombstone, or a floor of at least {}", describe::stamp(least));
+                Err((expected, format!("the floor {}", describe::stamp(*floor))))
             }
             PageOf::Pull { .. } | PageOf::Scan { .. } => Ok(()),
         };
     };
     let is_as_left = states().any(|state| state.stamps() == (promised, held));
-    // Who reads sees a change before it is recorded.
+    // A reader can see a change before the change is recorded.
     let is_newer = states().all(|state| promised >= state.cell.promised && held >= state.cell.ballot());
     if is_as_left || is_newer {
         return Ok(());
     }
-    let (promised, held) = (words::stamp(promised), words::stamp(held));
+    let (promised, held) = (describe::stamp(promised), describe::stamp(held));
     Err((
         "that row, or newer".to_owned(),
         format!("held under {held}, promised {promised}"),
     ))
 }
 
-/// Is this what was left, and after a crash at least what was durable?
-fn is_left(known: &mut History<State>, about: &About<'_>, found: &Cell<Row>, seen: u64) -> Result<(), Wrong> {
-    let (found, floor) = (headed(found.clone()), about.step.floor);
+/// Checks that `found` is the row that the previous step left or, after a crash, no older than its durable state.
+fn check_continuity(
+    known: &mut History<State>,
+    context: &Context<'_>,
+    found: &Cell<Row>,
+    seen: u64,
+) -> Result<(), Mismatch> {
+    let (found, floor) = (without_body(found.clone()), context.step.floor);
     match known.certainty() {
         Certainty::Exact => {
             let left = known.last();
             if left.cell != found {
-                return Err(about.differs("as it was left", &left.cell, &found));
+                return Err(context.differs("as it was left", &left.cell, &found));
             }
         }
         Certainty::AtLeast => {
@@ -360,9 +371,9 @@ fn is_left(known: &mut History<State>, about: &About<'_>, found: &Cell<Row>, see
             let is_other =
                 found.accepted.is_some() && found.ballot() == durable.ballot() && found.accepted != durable.accepted;
             if is_older || is_other {
-                return Err(about.differs("as it was durable before the crash, or newer", durable, &found));
+                return Err(context.differs("as it was durable before the crash, or newer", durable, &found));
             }
-            // What the step saw of the floor need not have been durable.
+            // The watermark that the step saw may not have been durable.
             let least = durable.reports(*least);
             known.found(State::of(found, least, seen));
         }
@@ -370,14 +381,14 @@ fn is_left(known: &mut History<State>, about: &About<'_>, found: &Cell<Row>, see
     Ok(())
 }
 
-/// A step, for those who find fault with it.
-struct About<'a> {
+/// The step being checked, which provides the context of a mismatch.
+struct Context<'a> {
     node: NodeId,
     step: &'a RowStep,
 }
 
-impl About<'_> {
-    fn taken_again<R: Rules>(&self, admitted: &Admitted) -> Result<(), Wrong> {
+impl Context<'_> {
+    fn replay<R: Rules>(&self, admitted: &Admitted) -> Result<(), Mismatch> {
         let (step, rows) = (self.step, &self.step.values);
         let stored = StoredRow {
             cell: rows.read(|mut row| trace::cell(&step.cell, &mut row))?,
@@ -393,28 +404,32 @@ impl About<'_> {
         if (&reply, &changed) == (&step.reply, &step.changed) {
             return Ok(());
         }
-        let words = Words(&values);
-        let told = |reply, changed: &Option<Cell<Mention>>| {
-            let row = changed.as_ref().map_or("as it was".to_owned(), |cell| words.cell(cell));
-            format!("{}; the row then: {row}", words.reply(reply))
+        let describer = Describer(&values);
+        let outcome = |reply, changed: &Option<Cell<ValueRef>>| {
+            let row = changed
+                .as_ref()
+                .map_or("as it was".to_owned(), |cell| describer.cell(cell));
+            format!("{}; the row then: {row}", describer.reply(reply))
         };
-        Err(self.wrong(&told(&reply, &changed), &told(&step.reply, &step.changed)))
+        Err(self.mismatch(&outcome(&reply, &changed), &outcome(&step.reply, &step.changed)))
     }
 
-    /// Did the driver hand the change to the store?
-    fn is_kept(&self, kept: Replacement) -> Result<(), Wrong> {
+    /// Checks that the driver passed a change to the store if and only if the rule made one.
+    fn check_stored(&self, kept: Replacement) -> Result<(), Mismatch> {
         match (&self.step.changed, kept) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_) | Replacement::NotTaken) => Ok(()),
-            (None, Replacement::Replaced(_) | Replacement::NotTaken) => Err(self.wrong("no change of the row", "one")),
+            (None, Replacement::Replaced(_) | Replacement::NotTaken) => {
+                Err(self.mismatch("no change of the row", "one"))
+            }
             (Some(changed), Replacement::AsItWas) => {
-                let changed = Words(&self.step.values).cell(changed);
-                Err(self.wrong(&format!("a change of the row to {changed}"), "none"))
+                let changed = Describer(&self.step.values).cell(changed);
+                Err(self.mismatch(&format!("a change of the row to {changed}"), "none"))
             }
         }
     }
 
-    /// Where the rule hands out the value, it must have been given all of it.
-    fn is_whole(&self, cell: &Cell<Row>) -> Result<(), Wrong> {
+    /// Checks that the rule received the inline body if its reply includes the value.
+    fn check_body(&self, cell: &Cell<Row>) -> Result<(), Mismatch> {
         let needs_body = match &self.step.request {
             Request::Read(fetch) => *fetch == Fetch::Full,
             Request::Prepare { .. } => true,
@@ -424,23 +439,23 @@ impl About<'_> {
         if is_whole || !needs_body {
             return Ok(());
         }
-        Err(self.wrong("the row with its inline body", "only its metadata"))
+        Err(self.mismatch("the row with its inline body", "only its metadata"))
     }
 
-    fn differs(&self, what: &str, expected: &Cell<Row>, found: &Cell<Row>) -> Wrong {
-        let (one, other) = words::differing(expected, found, words::cell, |_, _| None);
-        self.wrong(&format!("on the row {what}: {one}"), &format!("on this row: {other}"))
+    fn differs(&self, what: &str, expected: &Cell<Row>, found: &Cell<Row>) -> Mismatch {
+        let (one, other) = describe::differing(expected, found, describe::cell, |_, _| None);
+        self.mismatch(&format!("on the row {what}: {one}"), &format!("on this row: {other}"))
     }
 
-    fn wrong(&self, expected: &str, recorded: &str) -> Wrong {
+    fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let step = self.step;
-        let words = Words(&step.values);
-        Wrong {
+        let describer = Describer(&step.values);
+        Mismatch {
             machine: replica(&step.key, step.partition, self.node),
             input: format!(
                 "{} when it held {}, gate {:?}, clock {} µs",
-                words.request(&step.request),
-                words.cell(&step.cell),
+                describer.request(&step.request),
+                describer.cell(&step.cell),
                 step.gate.gate,
                 step.now_us
             ),
@@ -451,12 +466,12 @@ impl About<'_> {
 }
 
 fn replica(key: &[u8], partition: Partition, node: NodeId) -> String {
-    let (key, partition, node) = (words::key(key), partition.0, words::node(node));
+    let (key, partition, node) = (describe::key(key), partition.0, describe::node(node));
     format!("the replica of {key} in partition {partition} at {node}")
 }
 
-/// Bodies come and go with what is asked for.
-fn headed(cell: Cell<Row>) -> Cell<Row> {
+/// Removes the inline body, because whether a row includes it depends on the request.
+fn without_body(cell: Cell<Row>) -> Cell<Row> {
     Cell {
         accepted: cell.accepted.map(|held| held.head()),
         ..cell

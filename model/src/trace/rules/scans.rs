@@ -1,5 +1,5 @@
-//! Pages that replicas showed, taken again: in order, within what was asked for, told as the rule says; and the rows as
-//! their steps left them ([`Rows::shown`]).
+//! Checks the pages that replicas returned. Their rows must be in order and within the requested range, must be
+//! reported as the rule specifies, and must match earlier steps ([`Rows::check_page`]).
 
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::peer::scanned_rows;
@@ -10,24 +10,24 @@ use trellis_spec::trace::{PageOf, PageStep};
 
 use super::rows::Rows;
 use crate::trace::machines::pages::is_in_order;
-use crate::trace::{Wrong, words};
+use crate::trace::{Mismatch, describe};
 
-/// Takes a page again, for which the node was admitted.
-pub(crate) fn page(node: NodeId, step: &PageStep, rows: &Rows) -> Result<(), Wrong> {
-    let about = About { node, step };
-    about.is_what_was_asked_for()?;
-    about.is_told()?;
-    rows.shown(&about)
+/// Checks a page that was read for an admitted request.
+pub(crate) fn page(node: NodeId, step: &PageStep, rows: &Rows) -> Result<(), Mismatch> {
+    let context = Context { node, step };
+    context.check_range()?;
+    context.check_reported_ballots()?;
+    rows.check_page(&context)
 }
 
-/// A page, for those who find fault with it.
-pub(crate) struct About<'a> {
+/// The page being checked, which provides the context of a mismatch.
+pub(crate) struct Context<'a> {
     node: NodeId,
     pub(crate) step: &'a PageStep,
 }
 
-impl About<'_> {
-    fn is_what_was_asked_for(&self) -> Result<(), Wrong> {
+impl Context<'_> {
+    fn check_range(&self) -> Result<(), Mismatch> {
         let step = self.step;
         let keys = || step.cells.iter().map(|(key, _)| key);
         let end = match &step.of {
@@ -36,18 +36,18 @@ impl About<'_> {
         };
         let is_short = step.cells.len() <= usize::try_from(step.limit).unwrap_or(usize::MAX);
         if !is_short || !is_in_order(keys(), Some(&step.from), end, step.bound.as_ref()) {
-            return Err(self.wrong(
+            return Err(self.mismatch(
                 "rows in order, of the range that was requested, within the limit",
                 "others",
             ));
         }
         let stray = keys().find(|key| !self.extent().has(key));
         stray.map_or(Ok(()), |stray| {
-            Err(self.wrong("rows of the requested leaves", &words::key(stray)))
+            Err(self.mismatch("rows of the requested leaves", &describe::key(stray)))
         })
     }
 
-    fn is_told(&self) -> Result<(), Wrong> {
+    fn check_reported_ballots(&self) -> Result<(), Mismatch> {
         let PageOf::Scan { told, .. } = &self.step.of else {
             return Ok(());
         };
@@ -56,14 +56,14 @@ impl About<'_> {
         if ballots == *told {
             return Ok(());
         }
-        let say = |ballots: &[Stamp]| {
-            let ballots: Vec<String> = ballots.iter().map(|ballot| words::stamp(*ballot)).collect();
+        let label = |ballots: &[Stamp]| {
+            let ballots: Vec<String> = ballots.iter().map(|ballot| describe::stamp(*ballot)).collect();
             format!("rows under [{}] reported", ballots.join(", "))
         };
-        Err(self.wrong(&say(&ballots), &say(told)))
+        Err(self.mismatch(&label(&ballots), &label(told)))
     }
 
-    /// Which rows of the range it is about.
+    /// Returns which rows of the range were requested.
     pub(crate) fn extent(&self) -> Extent {
         match &self.step.of {
             PageOf::Scan { .. } => Extent::Everything,
@@ -71,7 +71,7 @@ impl About<'_> {
         }
     }
 
-    /// The first key behind the page; nothing: it goes to the end.
+    /// Returns the exclusive end of the page, or `None` if it extends to the end of the partition.
     pub(crate) fn end(&self) -> Option<&RowKey> {
         match &self.step.of {
             PageOf::Scan { to, .. } => Some(self.step.bound.as_ref().unwrap_or(to)),
@@ -79,24 +79,24 @@ impl About<'_> {
         }
     }
 
-    pub(crate) fn wrong(&self, expected: &str, recorded: &str) -> Wrong {
+    pub(crate) fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let step = self.step;
-        let (what, beside) = match &step.of {
+        let (what, context) = match &step.of {
             PageOf::Scan { gate, .. } => {
-                let ballot = words::stamp(gate.ballot);
+                let ballot = describe::stamp(gate.ballot);
                 ("a scan", format!("gate {:?} under {ballot}", gate.gate))
             }
-            PageOf::Pull { floor, .. } => ("a pull", format!("floor {}", words::stamp(*floor))),
+            PageOf::Pull { floor, .. } => ("a pull", format!("floor {}", describe::stamp(*floor))),
         };
-        let (from, partition, node) = (words::key(&step.from), step.partition.0, words::node(self.node));
+        let (from, partition, node) = (describe::key(&step.from), step.partition.0, describe::node(self.node));
         let rows = step.cells.len();
         let bound = step
             .bound
             .as_ref()
-            .map_or("the end".to_owned(), |bound| words::key(bound));
-        Wrong {
+            .map_or("the end".to_owned(), |bound| describe::key(bound));
+        Mismatch {
             machine: format!("what {node} shows of partition {partition} to {what} from {from}"),
-            input: format!("at most {} rows; found {rows} up to {bound}, {beside}", step.limit),
+            input: format!("at most {} rows; found {rows} up to {bound}, {context}", step.limit),
             expected: expected.to_owned(),
             recorded: recorded.to_owned(),
         }

@@ -1,4 +1,4 @@
-//! What protocols cost, and what they survive: measured in simulated time, side by side.
+//! Measures the cost, latency and availability of protocols in simulated time.
 
 pub mod run;
 pub mod sheet;

@@ -1,7 +1,8 @@
-//! A run of a protocol in simulated time: nothing fails but what is told to, and links take as long as zones are apart.
+//! Runs a protocol in simulated time. Nodes fail only on request, and a message takes the delay between its zones.
 //!
-//! Handling takes no time and a durable write next to none: of two messages that arrive together, the one with fewer
-//! durable writes behind it is handled first. So what an operation waits for last is its critical path.
+//! Handlers take no time, and durable writes only break ties: of two messages that arrive together, the one that waited
+//! for fewer durable writes is handled first. The last message that an operation waits for is therefore on its critical
+//! path.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::operations::value::{Key, OpIndex};
 use crate::workbench::state::{Envelope, Origin, Progress};
 use crate::workbench::{Party, Protocol, Request, Sent, State};
 
-/// A register with its nodes.
+/// A simulation of one register and its nodes.
 #[derive(Debug)]
 pub struct Run<P: Protocol> {
     protocol: P,
@@ -20,31 +21,35 @@ pub struct Run<P: Protocol> {
     state: State<P>,
     /// The zone of each operation's client.
     homes: Vec<usize>,
-    queue: BTreeMap<When, Envelope<P::Message>>,
+    queue: BTreeMap<DeliveryOrder, Envelope<P::Message>>,
     sent: u64,
     payloads: BTreeMap<Party, u64>,
 }
 
-/// Time, the durable writes behind it, and the order of sending.
-type When = (u64, u32, u64);
+/// The order of delivery: the arrival time in microseconds, then the number of durable writes that the message waited
+/// for, then the order of sending.
+type DeliveryOrder = (u64, u32, u64);
 
-/// What an operation took.
+/// The measured cost of one operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
-    /// Until the client was answered.
+pub struct Measurement {
+    /// The time until the client received the response, in microseconds.
     pub time_us: u64,
-    /// Durable writes that it waited for, one after the other.
+    /// The number of sequential durable writes that the response waited for.
     pub durable: u32,
-    /// Messages, until nothing was under way any more.
+    /// The number of messages, including those that followed the response.
     pub messages: u64,
-    /// Values that travelled in them.
+    /// The number of values that those messages carried.
     pub payloads: u64,
-    /// Those of them that came from one sender, at most.
+    /// The largest number of values that a single party sent.
     pub most_from_one: u64,
 }
 
+#[doc(hidden)]
+pub use self::Measurement as Taken;
+
 impl<P: Protocol> Run<P> {
-    /// Three nodes that hold nothing.
+    /// Creates a simulation with three empty nodes.
     pub fn new(protocol: P, zones: Zones) -> Self {
         Run {
             protocol,
@@ -57,12 +62,12 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// A node crashes.
+    /// Crashes a node.
     pub fn crash(&mut self, node: u8) {
         self.state.nodes[usize::from(node)] = None;
     }
 
-    /// The configuration service removes a node, and all members hear of it.
+    /// Removes a node from the configuration, and notifies all remaining members.
     pub fn remove(&mut self, node: u8) {
         let next = self.state.newest().without(node);
         self.state.configs.push(next.clone());
@@ -70,11 +75,12 @@ impl<P: Protocol> Run<P> {
             let sent = self.state.inform(&self.protocol, member);
             self.post((0, 0), Party::Node(member), sent);
         }
-        self.settle(None);
+        self.drain(None);
     }
 
-    /// A client in a zone does something, until nothing is under way any more. Nothing, if it is never answered.
-    pub fn perform(&mut self, kind: Kind, zone: usize) -> Option<(Outcome, Taken)> {
+    /// Runs an operation from a client in `zone` until no message is in flight. Returns `None` if the client receives
+    /// no response.
+    pub fn perform(&mut self, kind: Kind, zone: usize) -> Option<(Outcome, Measurement)> {
         let op = OpIndex(self.state.ops.len() as u8);
         self.state.ops.push(Progress::Waiting);
         self.homes.push(zone);
@@ -87,24 +93,24 @@ impl<P: Protocol> Run<P> {
         };
         let sent = self.state.begin(&self.protocol, Request { op, kind }, origin);
         self.post((0, 0), Party::Client(op), sent);
-        let taken = self.settle(Some(op))?;
-        Some((self.state.outcome(op)?.clone(), taken))
+        let measurement = self.drain(Some(op))?;
+        Some((self.state.outcome(op)?.clone(), measurement))
     }
 
-    /// Until nothing is under way; what `op` took, if it was answered.
-    fn settle(&mut self, op: Option<OpIndex>) -> Option<Taken> {
-        let mut taken = None;
+    /// Delivers messages until none is in flight. Returns the cost of `op` if it received a response.
+    fn drain(&mut self, op: Option<OpIndex>) -> Option<Measurement> {
+        let mut measurement = None;
         let mut messages = 0;
         while let Some(((time, durable, _), envelope)) = self.queue.pop_first() {
             messages += 1;
             let to = envelope.to;
             let sent = self.state.receive(&self.protocol, envelope);
             self.post((time, durable), to, sent);
-            if taken.is_none() && op.is_some_and(|op| self.state.outcome(op).is_some()) {
-                taken = Some((time, durable));
+            if measurement.is_none() && op.is_some_and(|op| self.state.outcome(op).is_some()) {
+                measurement = Some((time, durable));
             }
         }
-        taken.map(|(time_us, durable)| Taken {
+        measurement.map(|(time_us, durable)| Measurement {
             time_us,
             durable,
             messages,

@@ -1,74 +1,78 @@
-//! What a protocol costs, and what it survives: measured, not argued.
+//! The measured costs and availability of one protocol.
 
-use super::run::{Run, Taken};
+use super::run::{Measurement, Run};
 use super::zones::{Delays, Zones};
 use crate::operations::script::Kind;
 use crate::operations::value::Condition;
 use crate::workbench::{Conditions, Links, Membership, Protocol};
 
-/// Every message takes half a round trip, wherever it goes.
+/// Delays in which every message takes half a round trip, regardless of its zones.
 const UNIFORM: Delays = [[HALF_ROUND_TRIP_US; 3]; 3];
 const HALF_ROUND_TRIP_US: u64 = 500;
 
-/// The value of an object's row in the sheet, in bytes.
+/// The assumed size of an object's row, in bytes.
 pub const VALUE_BYTES: u64 = 4096;
-/// What every message has besides values: names, stamps, frames and a message's authentication.
+/// The assumed size of a message without its values, in bytes: names, stamps, framing and authentication.
 pub const HEADER_BYTES: u64 = 128;
 
 /// The costs of a protocol on three nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sheet {
-    /// What it expects of links.
+    /// The protocol's assumption about message order.
     pub links: Links,
-    /// Whether its nodes are replaced.
+    /// How failed nodes are replaced.
     pub membership: Membership,
-    /// A write of a register that was written before, and at rest.
+    /// A write to an idle register that already has a value.
     pub write: Costs,
-    /// A read of it.
+    /// A read of such a register.
     pub read: Costs,
-    /// A write on condition that something is there; nothing, where that is not offered.
+    /// A write on the condition that a value exists, or `None` if the protocol has no conditional writes.
     pub conditional: Option<Costs>,
-    /// What still works with so many nodes dead.
-    pub survives: [Survival; 2],
+    /// The availability with one and with two failed nodes.
+    pub survives: [Availability; 2],
 }
 
 /// The costs of one kind of operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Costs {
-    /// Over links that are all alike.
-    pub alike: Taken,
-    /// Until the answer, for a client in each zone.
+    /// The cost when all links have the same delay.
+    pub alike: Measurement,
+    /// The latency for a client in each zone, in microseconds.
     pub zones_us: Vec<u64>,
 }
 
-/// Of all choices of dead nodes, how many leave an operation able to finish, for clients near any living node.
+/// The number of combinations of failed nodes in which an operation still finishes, whichever live node is nearest to
+/// the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Survival {
-    /// How many nodes are dead.
+pub struct Availability {
+    /// The number of failed nodes.
     pub dead: u32,
-    /// How many choices there are.
+    /// The number of combinations of that many failed nodes.
     pub choices: usize,
-    /// Writes finish in so many of them.
+    /// The number of combinations in which a write finishes.
     pub writes: usize,
-    /// Reads do.
+    /// The number of combinations in which a read finishes.
     pub reads: usize,
-    /// Both do, once the dead were removed; nothing, where nobody removes them.
+    /// The lower of the two numbers after the failed nodes have been removed, or `None` if the membership is fixed.
     pub removed: Option<usize>,
 }
 
+#[doc(hidden)]
+pub use self::Availability as Survival;
+
 impl Costs {
-    /// Round trips until the client is answered.
+    /// The number of round trips until the client receives the response.
     pub fn round_trips(&self) -> f64 {
         self.alike.time_us as f64 / (2 * HALF_ROUND_TRIP_US) as f64
     }
 
-    /// Bytes on the network.
+    /// The number of bytes that are sent over the network.
     pub fn bytes(&self) -> u64 {
         self.alike.messages * HEADER_BYTES + self.alike.payloads * VALUE_BYTES
     }
 }
 
-/// Measures a protocol, and how long it takes in these zones.
+/// Measures a protocol, with its latencies in these zones.
 pub fn sheet<P: Protocol>(protocol: &P, zones: &Zones) -> Sheet {
     let costs = |kind| costs(protocol, kind, zones);
     Sheet {
@@ -77,31 +81,33 @@ pub fn sheet<P: Protocol>(protocol: &P, zones: &Zones) -> Sheet {
         write: costs(Kind::Write),
         read: costs(Kind::Read),
         conditional: (P::CONDITIONS == Conditions::Offered).then(|| costs(Kind::Put(Condition::Present))),
-        survives: [1, 2].map(|dead| survival(protocol, dead)),
+        survives: [1, 2].map(|dead| availability(protocol, dead)),
     }
 }
 
 fn costs<P: Protocol>(protocol: &P, kind: Kind, zones: &Zones) -> Costs {
     let measured = |zones: &Zones, zone: usize| {
-        let mut run = written(protocol, zones.clone());
-        let (_, taken) = run.perform(kind, zone).expect("nothing fails");
-        taken
+        let mut run = run_after_write(protocol, zones.clone());
+        let (_, measurement) = run
+            .perform(kind, zone)
+            .expect("an operation finishes when no node has failed");
+        measurement
     };
     Costs {
-        alike: measured(&Zones::with_a_node_each(UNIFORM), 0),
+        alike: measured(&Zones::with_one_node_each(UNIFORM), 0),
         zones_us: (0..zones.names().len())
             .map(|zone| measured(zones, zone).time_us)
             .collect(),
     }
 }
 
-fn written<P: Protocol>(protocol: &P, zones: Zones) -> Run<P> {
+fn run_after_write<P: Protocol>(protocol: &P, zones: Zones) -> Run<P> {
     let mut run = Run::new(protocol.clone(), zones);
     run.perform(Kind::Write, 0);
     run
 }
 
-fn survival<P: Protocol>(protocol: &P, dead: u32) -> Survival {
+fn availability<P: Protocol>(protocol: &P, dead: u32) -> Availability {
     let choices: Vec<u8> = (0_u8..8).filter(|nodes| nodes.count_ones() == dead).collect();
     let finish = |kind: Kind, removal: Removal| {
         let finishes = choices
@@ -110,7 +116,7 @@ fn survival<P: Protocol>(protocol: &P, dead: u32) -> Survival {
         finishes.count()
     };
     let removed = || finish(Kind::Write, Removal::Removed).min(finish(Kind::Read, Removal::Removed));
-    Survival {
+    Availability {
         dead,
         choices: choices.len(),
         writes: finish(Kind::Write, Removal::None),
@@ -125,11 +131,11 @@ enum Removal {
     Removed,
 }
 
-/// Does an operation finish from everywhere when the nodes of this mask are dead?
+/// Whether an operation finishes from the zone of every live node, if the nodes in the bit mask `dead` have failed.
 fn finishes<P: Protocol>(protocol: &P, kind: Kind, dead: u8, removal: Removal) -> bool {
     let is_dead = |node: &u8| dead & (1 << node) != 0;
     (0..3).filter(|node| !is_dead(node)).all(|nearest| {
-        let mut run = written(protocol, Zones::with_a_node_each(UNIFORM));
+        let mut run = run_after_write(protocol, Zones::with_one_node_each(UNIFORM));
         for node in (0..3).filter(is_dead) {
             run.crash(node);
         }

@@ -1,35 +1,36 @@
-//! Where nodes and clients are, and how long messages take from one zone to the other.
+//! The locations of nodes and clients, and the message delays between zones.
 
 use std::path::Path;
 use std::{fs, io};
 
 use serde::Deserialize;
 
-/// So many nodes hold the register that is measured.
+/// The number of nodes that replicate the measured register.
 pub const NODES: u8 = 3;
-/// One-way delays in microseconds between as many zones as there are nodes.
+/// One-way delays in microseconds, between zones that have one node each.
 pub type Delays = [[u64; NODES as usize]; NODES as usize];
 
-/// Within a zone, as between machines of one room; between them, as between Paris, Warsaw and Montreal.
+/// The default delays: those of a local network within a zone, and those between Paris, Warsaw and Montreal across
+/// zones.
 pub const ZONES: Delays = [[250, 13_000, 42_000], [13_000, 250, 53_000], [42_000, 53_000, 250]];
 
-/// Longer delays are taken for a slip: a minute.
-const MOST_MS: f64 = 60_000.0;
+/// A delay of more than one minute is rejected as a likely mistake.
+const DELAY_MAX_MS: f64 = 60_000.0;
 
-/// Zones, how far apart they are, and in which of them the nodes stand.
+/// The zones, the delays between them, and the zone of each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zones {
     names: Vec<String>,
-    /// One way, from the zone of the row to that of the column.
+    /// One-way delays, indexed by the sender's zone and then by the recipient's.
     delays_us: Vec<Vec<u64>>,
     /// The zone of each node, in the order of the first configuration.
     homes: Vec<usize>,
 }
 
-/// What stands in a file.
+/// The contents of a JSON file of zones, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct ZonesFile {
     zones: Vec<String>,
     delays_ms: Vec<Vec<f64>>,
     nodes: Vec<String>,
@@ -37,7 +38,7 @@ struct Written {
 
 impl Zones {
     /// Zones A, B and C with a node in each.
-    pub(super) fn with_a_node_each(delays_us: Delays) -> Self {
+    pub(super) fn with_one_node_each(delays_us: Delays) -> Self {
         Zones {
             names: ["A", "B", "C"].map(str::to_owned).to_vec(),
             delays_us: delays_us.map(|row| row.to_vec()).to_vec(),
@@ -45,24 +46,24 @@ impl Zones {
         }
     }
 
-    /// Reads a file of somebody's own zones.
+    /// Reads and validates a JSON file that describes custom zones.
     pub fn read(file: &Path) -> io::Result<Self> {
         let read = fs::read(file).and_then(|text| Zones::parse(&text));
         read.map_err(|error| io::Error::other(format!("{}: {error}", file.display())))
     }
 
-    /// Reads the text of such a file.
+    /// Parses and validates the contents of a JSON file of zones.
     pub fn parse(text: &[u8]) -> io::Result<Self> {
-        let written: Written = serde_json::from_slice(text)?;
-        written.checked().map_err(io::Error::other)
+        let file: ZonesFile = serde_json::from_slice(text)?;
+        file.validate().map_err(io::Error::other)
     }
 
-    /// What the zones are called.
+    /// The names of the zones.
     pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// What the zone of each node is called.
+    /// The name of each node's zone.
     pub fn homes(&self) -> impl Iterator<Item = &str> {
         self.homes.iter().map(|zone| self.names[*zone].as_str())
     }
@@ -72,35 +73,35 @@ impl Zones {
         self.homes[usize::from(node)]
     }
 
-    /// How long a message takes.
+    /// The one-way delay between two zones, in microseconds.
     pub fn delay_us(&self, from: usize, to: usize) -> u64 {
         self.delays_us[from][to]
     }
 
-    /// How long a message and its answer take.
+    /// The round-trip time between two zones, in microseconds.
     pub fn round_trip_us(&self, from: usize, to: usize) -> u64 {
         self.delay_us(from, to) + self.delay_us(to, from)
     }
 
-    /// The node to which a client in this zone turns: one of its own zone, or else the one that answers soonest.
+    /// The node that a client in `zone` contacts: one in the same zone, or else the one with the shortest round trip.
     pub fn nearest(&self, zone: usize) -> u8 {
         let distance = |node: &u8| (self.home(*node) != zone, self.round_trip_us(zone, self.home(*node)));
-        (0..NODES).min_by_key(distance).expect("there are nodes")
+        (0..NODES).min_by_key(distance).expect("there is at least one node")
     }
 }
 
 impl Default for Zones {
     fn default() -> Self {
-        Zones::with_a_node_each(ZONES)
+        Zones::with_one_node_each(ZONES)
     }
 }
 
-impl Written {
-    fn checked(self) -> Result<Zones, String> {
+impl ZonesFile {
+    fn validate(self) -> Result<Zones, String> {
         let count = self.zones.len();
-        let is_delay = |ms: &f64| (0.0..=MOST_MS).contains(ms);
-        if let Some(twice) = (1..count).find(|zone| self.zones[..*zone].contains(&self.zones[*zone])) {
-            return Err(format!("two zones are called {}", self.zones[twice]));
+        let is_delay = |ms: &f64| (0.0..=DELAY_MAX_MS).contains(ms);
+        if let Some(duplicate) = (1..count).find(|zone| self.zones[..*zone].contains(&self.zones[*zone])) {
+            return Err(format!("two zones are called {}", self.zones[duplicate]));
         }
         if self.delays_ms.len() != count {
             let rows = self.delays_ms.len();
@@ -113,7 +114,9 @@ impl Written {
                 return Err(format!("delays_ms has {delays} delays from {from} to {count} zones"));
             }
             if let Some((to, ms)) = self.zones.iter().zip(row).find(|(_, ms)| !is_delay(ms)) {
-                return Err(format!("{ms} ms from {from} to {to} is not between 0 and {MOST_MS}"));
+                return Err(format!(
+                    "{ms} ms from {from} to {to} is not between 0 and {DELAY_MAX_MS}"
+                ));
             }
             delays_us.push(row.iter().map(|ms| (ms * 1000.0).round() as u64).collect());
         }

@@ -1,23 +1,24 @@
-//! What clients and the collector do.
+//! The steps of clients and of the collector.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trellis_spec::block::{Data, Dropped, Finding, Placing, UploadFate, dropped, proposed_until};
+use trellis_spec::block::{Data, DropOutcome, Finding, Placing, UploadVerdict, dropped, proposed_until};
 use trellis_spec::quorum::{NodeId, Verdict};
 use trellis_spec::register::{
-    Accepted, Ask, Conditional, ConditionalOutcome, Content, Fetch, Input, OpId, Read, ReadOutcome, Step, Write,
-    WriteMode, WriteOutcome,
+    Accepted, Conditional, ConditionalOutcome, Content, Fetch, Input, OpId, Read, ReadOutcome, RoundRequest, Step,
+    Write, WriteMode, WriteOutcome,
 };
 use trellis_spec::row::{Block, Guard, Row, Swap, UploadState, VersionId};
 use trellis_spec::stamp::Stamp;
 
-use super::news::News;
+use super::last_result::LastResult;
 use super::rules::R;
 use super::state::{
-    Answer, Call, Ended, Key, OnRow, Process, Slot, Stage, State, completion, object, on_scanned, reference, upload,
+    AttemptEnd, Call, Key, NodeReply, Process, RowAttempt, Slot, Stage, State, completion, object, on_scanned,
+    reference, upload,
 };
-use super::{Action, BlockWorld, Changes, Losses, Patience, Program, ROW_REPLICAS, numbered};
+use super::{Action, BlockWorld, Changes, Losses, Program, ROW_REPLICAS, StragglerTimeout, numbered};
 
 impl BlockWorld {
     pub(super) fn process_actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -35,16 +36,16 @@ impl BlockWorld {
                     actions.push(Action::Cut(at, number));
                 }
             }
-            if self.plan.patience == Patience::Short && self.patience(state, at).is_some() {
+            if self.plan.patience == StragglerTimeout::Short && self.on_timeout(state, at).is_some() {
                 actions.push(Action::Patience(at));
             }
         }
         let collector = &state.processes[usize::from(self.collector())];
-        if *collector.stage == Stage::Over && state.inquiries < self.plan.inquiries {
+        if *collector.stage == Stage::Done && state.inquiries < self.plan.inquiries {
             let versions = state.nodes.iter().flat_map(|node| node.references.keys());
             let versions: BTreeSet<VersionId> = versions.copied().collect();
-            let asked = versions.into_iter().filter(|version| !state.dead.contains_key(version));
-            actions.extend(asked.map(|version| Action::Inquire(version.0[0])));
+            let unresolved = versions.into_iter().filter(|version| !state.dead.contains_key(version));
+            actions.extend(unresolved.map(|version| Action::Inquire(version.0[0])));
         }
         for (number, node) in (0_u8..).zip(&state.nodes) {
             if !self.has_twin(state, number) {
@@ -53,15 +54,9 @@ impl BlockWorld {
         }
     }
 
-    /// Is the node before it just the same?
-    fn has_twin(&self, state: &State, at: u8) -> bool {
-        let at = usize::from(at);
-        self.sorted && at > 0 && state.nodes[at] == state.nodes[at - 1]
-    }
-
-    /// What a process does that goes on without the nodes that did not answer; nothing if it waits.
-    pub(super) fn patience(&self, state: &State, at: u8) -> Option<(Stage, Step<Row, Ended>)> {
-        let (mut stage, _) = self.told(state, at, None);
+    /// The stage and the step of a process after its straggler timeout; `None` if it would keep waiting.
+    pub(super) fn on_timeout(&self, state: &State, at: u8) -> Option<(Stage, Step<Row, AttemptEnd>)> {
+        let (mut stage, _) = self.replay_round(state, at, None);
         let Stage::Row(_, attempt) = &mut stage else {
             return None;
         };
@@ -71,26 +66,26 @@ impl BlockWorld {
         }
     }
 
-    /// A process's stage, with all answers of its round told to it, that of `last` at the end.
-    fn told(&self, state: &State, at: u8, last: Option<u8>) -> (Stage, Step<Row, Ended>) {
+    /// The stage of a process after it has received all replies of its round, with that of `last` at the end.
+    fn replay_round(&self, state: &State, at: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
         let process = &state.processes[usize::from(at)];
         let mut stage = (*process.stage).clone();
         let mut step = Step::Wait;
         let others = (0_u8..).take(state.nodes.len()).filter(|node| Some(*node) != last);
         for node in others.chain(last) {
-            let Slot::Answered(answer) = &state.nodes[usize::from(node)].slots[usize::from(at)] else {
+            let Slot::Answered(response) = &state.nodes[usize::from(node)].slots[usize::from(at)] else {
                 continue;
             };
             let from = NodeId(u64::from(node));
-            match (&mut stage, answer) {
-                (Stage::Row(_, attempt), Answer::Row(reply)) => {
+            match (&mut stage, response) {
+                (Stage::Row(_, attempt), NodeReply::Row(reply)) => {
                     step = attempt.on(Input::Reply(process.round, from, reply.clone()));
                 }
-                (Stage::Placing(placing), Answer::Kept(kept)) => placing.on_kept(from, *kept),
-                (Stage::Listing(listing), Answer::Scanned(scanned)) => {
+                (Stage::Placing(placing), NodeReply::Kept(kept)) => placing.on_kept(from, *kept),
+                (Stage::Listing(listing), NodeReply::Scanned(scanned)) => {
                     step = on_scanned(listing, from, scanned.clone());
                 }
-                (Stage::Row(..) | Stage::Placing(_) | Stage::Listing(_) | Stage::Over, _) => {}
+                (Stage::Row(..) | Stage::Placing(_) | Stage::Listing(_) | Stage::Done, _) => {}
             }
         }
         (stage, step)
@@ -106,7 +101,7 @@ impl BlockWorld {
                 self.serve_only(state, at, node, true);
             }
             Action::Patience(at) => {
-                if let Some((stage, step)) = self.patience(state, at) {
+                if let Some((stage, step)) = self.on_timeout(state, at) {
                     state.process(at).stage = Arc::new(stage);
                     self.on_step(state, at, step);
                 }
@@ -125,12 +120,12 @@ impl BlockWorld {
                 let node = state.node(at);
                 if let (Some(reference), Some(dead)) = (node.references.get(&version), &dead) {
                     match dropped(reference, dead, node.references.len() > 1, 0) {
-                        Dropped::Gone => _ = node.references.remove(&version),
-                        Dropped::Replaced(mark) => {
+                        DropOutcome::Gone => _ = node.references.remove(&version),
+                        DropOutcome::Replaced(mark) => {
                             node.references.remove(&version);
                             node.mark = Some(mark);
                         }
-                        Dropped::Kept => {}
+                        DropOutcome::Kept => {}
                     }
                 }
             }
@@ -145,12 +140,12 @@ impl BlockWorld {
             | Action::Fetch(_)
             | Action::Synced(_)
             | Action::Retire(_)
-            | Action::Leave => self.move_on(state, &action),
+            | Action::Leave => self.apply_transition(state, &action),
         }
     }
 
-    /// A client begins, or begins again under a new version above the stamp that it has seen.
-    pub(super) fn begin(&self, state: &mut State, at: u8, above: u64) {
+    /// Starts a client, or restarts it with a new version, at a time later than `above`.
+    pub(super) fn start_client(&self, state: &mut State, at: u8, above: u64) {
         let program = self.plan.programs[usize::from(at)];
         let time = state.times[usize::from(at)].max(above + 1);
         let process = state.process(at);
@@ -166,22 +161,22 @@ impl BlockWorld {
             Program::Put | Program::Copy | Program::Upload => self.place(state, at, program != Program::Copy),
             Program::Delete => {
                 let write = Self::write(process, WriteMode::Strict, Content::Tombstone);
-                self.on_row(state, at, Key::Object, OnRow::Write(write));
+                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
             }
             Program::Resume | Program::Finish => {
                 process.until = time;
                 let write = Self::write(process, WriteMode::Strict, Content::Value(object(process.version)));
-                self.on_row(state, at, Key::Object, OnRow::Write(write));
+                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
             }
             Program::Abort => {
                 let read = Read::new(Self::row_sets(), Fetch::Head);
-                self.on_row(state, at, Key::Upload, OnRow::Read(read));
+                self.run_attempt(state, at, Key::Upload, RowAttempt::Read(read));
             }
             Program::Change => {
                 let read = Read::new(Self::row_sets(), Fetch::Head);
-                self.on_row(state, at, Key::Object, OnRow::Read(read));
+                self.run_attempt(state, at, Key::Object, RowAttempt::Read(read));
             }
-            Program::DropBucket => self.go_on_deleting(state, at),
+            Program::DropBucket => self.continue_deletion(state, at),
         }
     }
 
@@ -200,17 +195,17 @@ impl BlockWorld {
             with_data,
             view,
         };
-        self.ask(state, at, call, sets.members().into_iter().map(index));
+        self.send(state, at, call, sets.members().into_iter().map(index));
     }
 
-    /// What was asked before and not handled may arrive late.
-    pub(super) fn ask(&self, state: &mut State, at: u8, call: Call, nodes: impl Iterator<Item = u8>) {
-        self.leave(state, at);
+    /// Starts a round. Unserved requests of the previous round can still arrive.
+    pub(super) fn send(&self, state: &mut State, at: u8, call: Call, nodes: impl Iterator<Item = u8>) {
+        self.end_round(state, at);
         state.process(at).call = Some(call);
         nodes.for_each(|node| state.node(node).slots[usize::from(at)] = Slot::Open);
     }
 
-    fn leave(&self, state: &mut State, at: u8) {
+    fn end_round(&self, state: &mut State, at: u8) {
         let call = state.process(at).call.take();
         for number in (0..).take(state.nodes.len()) {
             if state.nodes[usize::from(number)].slots[usize::from(at)] == Slot::Empty {
@@ -224,39 +219,39 @@ impl BlockWorld {
         }
     }
 
-    pub(super) fn over(&self, state: &mut State, at: u8) {
-        self.leave(state, at);
-        state.process(at).stage = Arc::new(Stage::Over);
+    pub(super) fn finish(&self, state: &mut State, at: u8) {
+        self.end_round(state, at);
+        state.process(at).stage = Arc::new(Stage::Done);
     }
 
-    pub(super) fn on_row(&self, state: &mut State, at: u8, key: Key, mut attempt: OnRow) {
+    pub(super) fn run_attempt(&self, state: &mut State, at: u8, key: Key, mut attempt: RowAttempt) {
         let process = state.process(at);
         let step = attempt.on(Input::Start(process.stamp));
         process.stage = Arc::new(Stage::Row(key, attempt));
         self.on_step(state, at, step);
     }
 
-    fn on_step(&self, state: &mut State, at: u8, mut step: Step<Row, Ended>) {
+    fn on_step(&self, state: &mut State, at: u8, mut step: Step<Row, AttemptEnd>) {
         loop {
             step = match step {
                 Step::Wait => return,
-                Step::Ask(ask) => return self.ask_row(state, at, ask),
+                Step::Ask(ask) => return self.send_to_row(state, at, ask),
                 Step::Done(ended) => return self.on_ended(state, at, ended),
-                Step::Again { above } => match self.again(state, at, above) {
+                Step::Again { above } => match self.retry(state, at, above) {
                     Some(step) => step,
                     None => {
-                        state.process(at).news = News::OutOfStamps;
-                        return self.over(state, at);
+                        state.process(at).result = LastResult::OutOfStamps;
+                        return self.finish(state, at);
                     }
                 },
             }
         }
     }
 
-    /// Another stamp, unless the operation has used up what it may.
-    fn again(&self, state: &mut State, at: u8, above: Stamp) -> Option<Step<Row, Ended>> {
+    /// Retries an attempt under a new stamp; `None` if the operation has used all its stamps.
+    fn retry(&self, state: &mut State, at: u8, above: Stamp) -> Option<Step<Row, AttemptEnd>> {
         let by = u64::from(at) + 1;
-        // What an inquiry begins with needs no stamp.
+        // An inquiry starts without a stamp, so the collector gets one more.
         let most = self.plan.stamps + u8::from(at == self.collector());
         let process = state.process(at);
         process.stamps += 1;
@@ -266,19 +261,19 @@ impl BlockWorld {
         process.stamp = Stamp::new(above.time + 1, by);
         match Arc::make_mut(&mut process.stage) {
             Stage::Row(_, attempt) => Some(attempt.on(Input::Again(process.stamp))),
-            Stage::Placing(_) | Stage::Listing(_) | Stage::Over => None,
+            Stage::Placing(_) | Stage::Listing(_) | Stage::Done => None,
         }
     }
 
-    fn ask_row(&self, state: &mut State, at: u8, ask: Ask<Row>) {
+    fn send_to_row(&self, state: &mut State, at: u8, ask: RoundRequest<Row>) {
         let process = state.process(at);
         let Stage::Row(key, _) = *process.stage else { return };
         process.round = ask.round;
-        // Only reads of the whole ask one node alone.
-        self.ask(state, at, Call::Row(key, ask.request), 0..ROW_REPLICAS);
+        // Only full reads address a single node, and this world has none.
+        self.send(state, at, Call::Row(key, ask.request), 0..ROW_REPLICAS);
     }
 
-    /// A node handles what a process asks, and is not heard.
+    /// A node serves the request of a process, but the reply is lost. With `cut`, the node crashes midway.
     fn serve_only(&self, state: &mut State, at: u8, node: u8, cut: bool) {
         let Some(call) = state.process(at).call.clone() else {
             return;
@@ -293,26 +288,26 @@ impl BlockWorld {
             return;
         };
         let node = state.node(number);
-        let Some(answer) = self.handle(node, &call, false) else {
+        let Some(response) = self.handle(node, &call, false) else {
             return;
         };
-        // Every answer under the older view is thrown away.
-        if let Answer::Stale(view) = answer {
+        // All replies under the older view are discarded.
+        if let NodeReply::Stale(view) = response {
             let process = state.process(at);
             process.view = process.view.join(view);
             node_slot(state, number, at, Slot::Served);
             let with_data = matches!(call, Call::Keep { with_data: true, .. });
             return self.place(state, at, with_data);
         }
-        node_slot(state, number, at, Slot::Answered(answer));
-        let (stage, step) = self.told(state, at, Some(number));
+        node_slot(state, number, at, Slot::Answered(response));
+        let (stage, step) = self.replay_round(state, at, Some(number));
         if let Stage::Placing(placing) = &stage {
             return match placing.verdict() {
                 Verdict::Reached => self.on_stored(state, at),
                 Verdict::Pending => {}
                 Verdict::Impossible => {
-                    state.process(at).news = News::NotStored;
-                    self.over(state, at);
+                    state.process(at).result = LastResult::NotStored;
+                    self.finish(state, at);
                 }
             };
         }
@@ -322,11 +317,11 @@ impl BlockWorld {
         }
     }
 
-    /// The block is stored: now the row that names it.
+    /// Writes the row that refers to the block, now that the block is stored.
     fn on_stored(&self, state: &mut State, at: u8) {
-        self.leave(state, at);
+        self.end_round(state, at);
         let process = state.process(at);
-        process.news = News::Stored;
+        process.result = LastResult::Stored;
         let (version, view) = (process.version, process.view);
         if view == super::first_view() {
             state.stored_before.insert(version);
@@ -339,7 +334,7 @@ impl BlockWorld {
             Program::Put | Program::Copy => {
                 let content = Content::Value(object(process.version));
                 let write = Self::write(process, WriteMode::Available, content);
-                self.on_row(state, at, Key::Object, OnRow::Write(write));
+                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
             }
             Program::Upload => {
                 let claim = UploadState::Completing(completion(process.version, process.stamp));
@@ -352,10 +347,10 @@ impl BlockWorld {
         }
     }
 
-    /// Where the blocks move, the row is written in one step: what matters there begins with it.
+    /// Writes the object's row in one step. In worlds with a layout change, only the later steps are of interest.
     fn write_at_once(&self, state: &mut State, at: u8) {
         let process = state.process(at);
-        process.news = News::StoredAndWritten;
+        process.result = LastResult::StoredAndWritten;
         let (ballot, version) = (process.stamp, process.version);
         let accepted = Accepted {
             ballot,
@@ -369,7 +364,7 @@ impl BlockWorld {
                 (cell.promised, cell.accepted) = (ballot, Some(accepted.clone()));
             }
         }
-        self.over(state, at);
+        self.finish(state, at);
     }
 
     fn move_upload(&self, state: &mut State, at: u8, from: OpId, to: UploadState, until: u64) {
@@ -381,36 +376,36 @@ impl BlockWorld {
             content: Content::Value(upload(to, until)),
         };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
-        self.on_row(state, at, Key::Upload, OnRow::Swap(swap));
+        self.run_attempt(state, at, Key::Upload, RowAttempt::Swap(swap));
     }
 
-    /// The same version again, beside which something else stands now.
+    /// Changes an object's metadata, which writes the same version again.
     fn change(&self, state: &mut State, at: u8, found: &Accepted<Row>) {
         let process = state.process(at);
         if found.content.live().is_none() {
-            return self.over(state, at);
+            return self.finish(state, at);
         }
         process.stamp = process.stamp.max(Stamp::new(found.ballot.time + 1, process.stamp.by.0));
         let (op, content) = (OpId([0x80 + at * TRIES; 16]), Content::Value(object(process.version)));
         let attempt = match self.plan.changes {
             Changes::Guarded => {
                 let guard = Guard::MadeBy(found.op);
-                OnRow::Swap(Conditional::new(
+                RowAttempt::Swap(Conditional::new(
                     Self::row_sets(),
                     op,
                     Swap { guard, content },
                     u64::MAX,
                 ))
             }
-            Changes::Blind => OnRow::Write(Self::write(process, WriteMode::Available, content)),
+            Changes::Blind => RowAttempt::Write(Self::write(process, WriteMode::Available, content)),
         };
-        self.on_row(state, at, Key::Object, attempt);
+        self.run_attempt(state, at, Key::Object, attempt);
     }
 
-    pub(super) fn on_ended(&self, state: &mut State, at: u8, ended: Ended) {
-        self.leave(state, at);
+    pub(super) fn on_ended(&self, state: &mut State, at: u8, ended: AttemptEnd) {
+        self.end_round(state, at);
         let process = state.process(at);
-        process.news = News::of(&ended);
+        process.result = LastResult::of(&ended);
         let step = process.step;
         let program = self.plan.programs.get(usize::from(at));
         let is_upload = program == Some(&Program::Upload);
@@ -418,7 +413,7 @@ impl BlockWorld {
             return self.on_deletion(state, at, ended);
         }
         match ended {
-            Ended::Write(WriteOutcome::Written(_)) if is_upload => {
+            AttemptEnd::Write(WriteOutcome::Written(_)) if is_upload => {
                 process.step = 3;
                 let claimed = process.upload;
                 let completed = UploadState::Completed(completion(process.version, process.stamp));
@@ -426,37 +421,37 @@ impl BlockWorld {
                 process.stamp = Stamp::new(process.stamp.time + 1, process.stamp.by.0);
                 self.move_upload(state, at, claimed, completed, until);
             }
-            Ended::Write(WriteOutcome::Unknown) if program == Some(&Program::Put) => {
+            AttemptEnd::Write(WriteOutcome::Unknown) if program == Some(&Program::Put) => {
                 process.tries += 1;
                 let seen = process.stamp.time;
                 if process.tries < self.plan.versions {
-                    self.begin(state, at, seen);
+                    self.start_client(state, at, seen);
                 } else {
-                    self.over(state, at);
+                    self.finish(state, at);
                 }
             }
-            Ended::Swap(ConditionalOutcome::Written(_)) if is_upload && step == 1 => {
+            AttemptEnd::Swap(ConditionalOutcome::Written(_)) if is_upload && step == 1 => {
                 process.step = 2;
                 process.until = process.stamp.time;
                 let content = Content::Value(object(process.version));
                 let write = Self::write(process, WriteMode::Strict, content);
-                self.on_row(state, at, Key::Object, OnRow::Write(write));
+                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
             }
-            Ended::Read(ReadOutcome::Found(Some(found))) if at == self.collector() => {
+            AttemptEnd::Read(ReadOutcome::Found(Some(found))) if at == self.collector() => {
                 let fate = match found.content.live() {
                     Some(Row::Bucket(bucket)) => return self.on_bucket(state, bucket),
                     Some(Row::Upload(upload)) => proposed_until::<R>(upload),
-                    Some(_) | None => UploadFate::Kept,
+                    Some(_) | None => UploadVerdict::Kept,
                 };
                 match fate {
-                    UploadFate::Kept => self.ask_about_bucket(state),
-                    UploadFate::UpToObject(until) => self.inquire_object(state, until),
+                    UploadVerdict::Kept => self.inquire_bucket(state),
+                    UploadVerdict::UpToObject(until) => self.inquire_object(state, until),
                 }
             }
-            Ended::Read(ReadOutcome::Found(Some(found))) if program == Some(&Program::Change) => {
+            AttemptEnd::Read(ReadOutcome::Found(Some(found))) if program == Some(&Program::Change) => {
                 self.change(state, at, &found);
             }
-            Ended::Read(ReadOutcome::Found(Some(found))) => {
+            AttemptEnd::Read(ReadOutcome::Found(Some(found))) => {
                 process.step = 1;
                 match found.content.live() {
                     Some(Row::Upload(row))
@@ -466,25 +461,25 @@ impl BlockWorld {
                         process.stamp = process.stamp.max(Stamp::new(found.ballot.time + 1, process.stamp.by.0));
                         self.move_upload(state, at, found.op, UploadState::Aborted, until);
                     }
-                    Some(_) | None => self.over(state, at),
+                    Some(_) | None => self.finish(state, at),
                 }
             }
-            Ended::Inquiry(Finding::Dead(dead)) => {
+            AttemptEnd::Inquiry(Finding::Dead(dead)) => {
                 let version = process.version;
                 state.dead.insert(version, dead);
-                self.over(state, at);
+                self.finish(state, at);
             }
-            Ended::Inquiry(Finding::Unreached) => self.ask_about_bucket(state),
-            Ended::Inquiry(Finding::Alive(_))
-            | Ended::Write(_)
-            | Ended::Swap(_)
-            | Ended::Read(_)
-            | Ended::Listed(_) => self.over(state, at),
+            AttemptEnd::Inquiry(Finding::Unreached) => self.inquire_bucket(state),
+            AttemptEnd::Inquiry(Finding::Alive(_))
+            | AttemptEnd::Write(_)
+            | AttemptEnd::Swap(_)
+            | AttemptEnd::Read(_)
+            | AttemptEnd::Listed(_) => self.finish(state, at),
         }
     }
 }
 
-/// Operations on the upload row that one client has.
+/// The number of operation IDs that each client has for its compare-and-swaps.
 const TRIES: u8 = 4;
 
 fn index(node: NodeId) -> u8 {

@@ -1,39 +1,39 @@
-//! The bucket of the one object, a client that deletes it, and what a collector makes of that.
+//! The object's bucket: a client that deletes it, and the collector's inquiry about it.
 //!
-//! The deletion is that of the specification ([`Deletion`](trellis_spec::gate::Deletion)). Its bucket has one key, so that a
-//! page of its listing is the object's row. Uploads are not listed: they go with the bucket.
+//! The deletion is [`Deletion`](trellis_spec::gate::Deletion) from `spec`. The bucket has one key, so a page of its
+//! listing is the object's row. Uploads are not listed, because they are deleted with the bucket.
 
 use std::sync::Arc;
 
 use trellis_spec::block::Dead;
-use trellis_spec::gate::{DeletionStep, Fate, Gate, GateState, Held, Swapped};
-use trellis_spec::listing::{Counted, Listing, Scanned};
+use trellis_spec::gate::{DeletionDecision, DeletionStep, Gate, GateOutcome, GateState, SwapOutcome};
+use trellis_spec::listing::{Listing, ReplyFilter, Scanned};
 use trellis_spec::register::{
     Accepted, Cell, Conditional, ConditionalOutcome, Content, Fetch, OpId, Read, Write, WriteMode, WriteOutcome,
 };
 use trellis_spec::row::{Bucket, BucketId, BucketState, Guard, Row, Swap};
 use trellis_spec::stamp::Stamp;
 
-use super::news::News;
+use super::last_result::LastResult;
 use super::rules::R;
-use super::state::{Call, Ended, Key, Node, OnRow, Stage, State, old, owner};
+use super::state::{AttemptEnd, Call, Key, Node, RowAttempt, Stage, State, old, owner};
 use super::{BlockWorld, Program, ROW_REPLICAS};
 
-/// The claim of the one deletion.
+/// The operation ID with which the only deletion claims the bucket.
 const CLAIM: OpId = OpId([0xf0; 16]);
-/// Its decision.
+/// The operation ID of the deletion's decision.
 const DECISION: OpId = OpId([0xf1; 16]);
-/// Its writes of the gate.
+/// The operation ID of the deletion's writes to the gate.
 const GATE: OpId = OpId([0xf2; 16]);
 
 impl BlockWorld {
-    /// Does anybody delete the bucket?
+    /// Whether a client deletes the bucket.
     pub(super) fn has_bucket(&self) -> bool {
         self.plan.programs.contains(&Program::DropBucket)
     }
 
-    /// Does what the deletion says.
-    pub(super) fn go_on_deleting(&self, state: &mut State, at: u8) {
+    /// Performs the next step of the deletion.
+    pub(super) fn continue_deletion(&self, state: &mut State, at: u8) {
         let process = state.process(at);
         match process.deletion.step() {
             DeletionStep::Claim => {
@@ -44,22 +44,22 @@ impl BlockWorld {
                 process.stamp = gate.ballot;
                 let content = Content::Value(Row::Gate(gate.gate));
                 let write = Write::new(WriteMode::Strict, Self::row_sets(), GATE, content, gate.ballot.time);
-                self.on_row(state, at, Key::Gate, OnRow::Write(write));
+                self.run_attempt(state, at, Key::Gate, RowAttempt::Write(write));
             }
             DeletionStep::List(ballot) => {
-                let listing = Listing::new(Self::row_sets(), Counted::GateClosedUnder(ballot));
+                let listing = Listing::new(Self::row_sets(), ReplyFilter::GateClosedUnder(ballot));
                 process.stage = Arc::new(Stage::Listing(listing));
-                self.ask(state, at, Call::Scan, 0..ROW_REPLICAS);
+                self.send(state, at, Call::Scan, 0..ROW_REPLICAS);
             }
             DeletionStep::Decide(fate) => {
                 process.stamp = Stamp::new(process.stamp.time + 1, process.stamp.by.0);
                 let state_of_bucket = match fate {
-                    Fate::Active => BucketState::Active,
-                    Fate::Deleted => BucketState::Deleted,
+                    DeletionDecision::Active => BucketState::Active,
+                    DeletionDecision::Deleted => BucketState::Deleted,
                 };
                 self.swap_bucket(state, at, (CLAIM, DECISION), state_of_bucket);
             }
-            DeletionStep::Done(_) => self.over(state, at),
+            DeletionStep::Done(_) => self.finish(state, at),
         }
     }
 
@@ -69,46 +69,50 @@ impl BlockWorld {
             content: Content::Value(bucket(to)),
         };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
-        self.on_row(state, at, Key::Bucket, OnRow::Swap(swap));
+        self.run_attempt(state, at, Key::Bucket, RowAttempt::Swap(swap));
     }
 
-    /// A step of the deletion has ended.
-    pub(super) fn on_deletion(&self, state: &mut State, at: u8, ended: Ended) {
+    /// Handles the outcome of a step of the deletion.
+    pub(super) fn on_deletion(&self, state: &mut State, at: u8, ended: AttemptEnd) {
         let process = state.process(at);
         let deletion = process.deletion;
         process.deletion = match ended {
-            Ended::Swap(ConditionalOutcome::Written(value)) => deletion.on_swapped(Swapped::Under(value.ballot)),
-            Ended::Swap(ConditionalOutcome::Refused(_)) => deletion.on_swapped(Swapped::Lost),
-            Ended::Write(WriteOutcome::Written(_)) => deletion.on_gate(Held::Set),
-            Ended::Write(WriteOutcome::Gated | WriteOutcome::Unknown) => deletion.on_gate(Held::Newer),
-            Ended::Listed(Some(emptiness)) => deletion.on_listed(emptiness),
-            Ended::Swap(_) | Ended::Listed(None) | Ended::Read(_) | Ended::Inquiry(_) => return self.over(state, at),
+            AttemptEnd::Swap(ConditionalOutcome::Written(value)) => {
+                deletion.on_swapped(SwapOutcome::Under(value.ballot))
+            }
+            AttemptEnd::Swap(ConditionalOutcome::Refused(_)) => deletion.on_swapped(SwapOutcome::Lost),
+            AttemptEnd::Write(WriteOutcome::Written(_)) => deletion.on_gate(GateOutcome::Set),
+            AttemptEnd::Write(WriteOutcome::Gated | WriteOutcome::Unknown) => deletion.on_gate(GateOutcome::Newer),
+            AttemptEnd::Listed(Some(emptiness)) => deletion.on_listed(emptiness),
+            AttemptEnd::Swap(_) | AttemptEnd::Listed(None) | AttemptEnd::Read(_) | AttemptEnd::Inquiry(_) => {
+                return self.finish(state, at);
+            }
         };
-        self.go_on_deleting(state, at);
+        self.continue_deletion(state, at);
     }
 
-    /// The rows of object and upload have not told the collector that the version is dead. If there is a deletion, it may
-    /// have gone with its bucket.
-    pub(super) fn ask_about_bucket(&self, state: &mut State) {
+    /// Reads the bucket's row, because the rows of the object and the upload did not prove the version dead, but it may
+    /// have been deleted with its bucket. Without a deletion, the inquiry ends here.
+    pub(super) fn inquire_bucket(&self, state: &mut State) {
         let at = self.collector();
         if self.has_bucket() {
             let read = Read::new(Self::row_sets(), Fetch::Head);
-            self.on_row(state, at, Key::Bucket, OnRow::Read(read));
+            self.run_attempt(state, at, Key::Bucket, RowAttempt::Read(read));
         } else {
-            self.over(state, at);
+            self.finish(state, at);
         }
     }
 
-    /// The collector has read the bucket's row.
+    /// Finishes the inquiry after the collector has read the bucket's row.
     pub(super) fn on_bucket(&self, state: &mut State, bucket: &Bucket) {
         let at = self.collector();
         let process = state.process(at);
         let version = process.version;
         if let Some(dead) = Dead::with_bucket::<R>(owner(), version, bucket) {
-            process.news = News::Dead;
+            process.result = LastResult::Dead;
             state.dead.insert(version, dead);
         }
-        self.over(state, at);
+        self.finish(state, at);
     }
 }
 
@@ -124,7 +128,7 @@ impl Node {
         GateState { gate, ballot }
     }
 
-    /// What it shows a deletion.
+    /// The node's reply to the listing of a deletion.
     pub(super) fn scan(&self) -> Scanned<Key, Row> {
         let object = self.object.accepted.clone();
         Scanned {
@@ -139,13 +143,13 @@ fn is_deletion(held: &Accepted<Row>) -> bool {
     matches!(held.content.live(), Some(Row::Bucket(bucket)) if bucket.state == BucketState::Deleted)
 }
 
-/// Is the newest that these nodes hold of the bucket that it is deleted?
-pub(super) fn says_deleted<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> bool {
+/// Whether the newest bucket row on these nodes marks the bucket as deleted.
+pub(super) fn newest_is_deleted<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> bool {
     let held = nodes.filter_map(|node| node.bucket.accepted.as_ref());
     held.max_by_key(|held| held.ballot).is_some_and(is_deletion)
 }
 
-/// Is it decided that the bucket is deleted? From then on nobody reads what was in it.
+/// Whether a majority holds the bucket's deletion. From then on, no client can read its objects.
 pub(super) fn is_deleted<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> bool {
     const MAJORITY: usize = ROW_REPLICAS as usize / 2 + 1;
     let held = nodes.filter_map(|node| node.bucket.accepted.as_ref());
@@ -164,7 +168,7 @@ fn bucket(state: BucketState) -> Row {
     })
 }
 
-/// The row of a bucket that was created long ago.
+/// The row of a bucket that exists in the initial state.
 pub(super) fn old_bucket() -> Cell<Row> {
     old(bucket(BucketState::Active))
 }

@@ -1,4 +1,4 @@
-//! What must be true of a world of blocks, and the search for where it is not.
+//! The invariants of a block world, and the search for violations.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,14 +14,14 @@ use super::bucket::is_deleted;
 use super::state::State;
 use super::{Action, BlockWorld, Verdict};
 use crate::search::check::{Report, Search, explore};
-use crate::story::walk::Told;
+use crate::story::walk::Replayable;
 
-/// C10. More than it says: what counts is each version that a read may return, acknowledged or not.
+/// C10, in a stronger form: it covers every version that a read can return, whether or not it was acknowledged.
 pub(super) fn covered(state: &State) -> bool {
     readable(state).into_iter().all(|version| is_covered(state, version))
 }
 
-/// The versions that a read of some majority would find. Who reads in a deleted bucket is told that it is gone.
+/// The versions that a read from some majority would return. Reads in a deleted bucket fail.
 fn readable(state: &State) -> Vec<VersionId> {
     let replicas = state.row_nodes();
     if is_deleted(replicas.iter()) {
@@ -39,7 +39,8 @@ pub(super) fn version(accepted: &Accepted<Row>) -> Option<VersionId> {
     accepted.content.live()?.object().map(|object| object.version)
 }
 
-/// On a majority of the oldest active set, and on every owner that was synced after it was stored.
+/// Whether the version's block is on a majority of the oldest active layout, and on every owner that synced after the
+/// block was stored.
 fn is_covered(state: &State, version: VersionId) -> bool {
     let oldest = state.nodes.iter().map(|node| node.view.lo.0).max().unwrap_or(1);
     let first = usize::try_from(oldest - 1).unwrap_or(0);
@@ -48,13 +49,13 @@ fn is_covered(state: &State, version: VersionId) -> bool {
     holders.count() >= 2 && (!state.stored_before.contains(&version) || synced.all(|node| node.has(version)))
 }
 
-/// Nothing lies on a disk that the disk does not tell what to do with.
+/// Whether every node that has the data also has a reference or a mark, without which it could never collect the data.
 pub(super) fn accounted(state: &State) -> bool {
     let known = |node: &Arc<super::Node>| !node.references.is_empty() || node.mark.is_some();
     state.nodes.iter().all(|node| node.data == Data::Absent || known(node))
 }
 
-/// Proof that a request on a row that never moves may be served.
+/// The admission of any request for a row. The partition of the rows never moves, so all requests are admitted.
 pub(super) fn admitted() -> Admitted {
     static ADMITTED: OnceLock<Admitted> = OnceLock::new();
     let member = |id| Member {
@@ -62,7 +63,7 @@ pub(super) fn admitted() -> Admitted {
         ..Member::storage([0; 32], [0; 16], "", 1)
     };
     *ADMITTED.get_or_init(|| {
-        let layout = initial(vec![member(0), member(1), member(2)], 3, 1).expect("three nodes make a layout");
+        let layout = initial(vec![member(0), member(1), member(2)], 3, 1).expect("three nodes are enough for a layout");
         let knowledge = Knowledge::of(layout);
         let view = knowledge.view(Partition(0));
         let admitted = knowledge.admit::<Sound>(NodeId(0), Partition(0), view);
@@ -75,16 +76,16 @@ pub fn search(world: BlockWorld, search: Search) -> Report<Path<State, Action>> 
     explore(world, search, |path| up_to_failure(&world, path))
 }
 
-/// The way to the first state in which something is wrong; a search may report one that goes on behind it.
+/// Truncates a path at its first violation, because a search may report a path that continues beyond it.
 fn up_to_failure(world: &BlockWorld, path: Path<State, Action>) -> Path<State, Action> {
     let start = path
         .clone()
         .into_states()
         .into_iter()
         .next()
-        .expect("a way has a beginning");
+        .expect("a path has an initial state");
     let steps = path.into_vec().into_iter();
     let steps = steps.take_while(|(state, _)| world.verdict(state) == Verdict::Fine);
     let actions: Vec<Action> = steps.filter_map(|(_, action)| action).collect();
-    Path::from_actions(world, start, &actions).expect("it was walked")
+    Path::from_actions(world, start, &actions).expect("the search took these steps")
 }

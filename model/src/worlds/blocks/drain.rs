@@ -1,22 +1,22 @@
-//! Progress: the space of what is dead comes back, with any one node down.
+//! Progress: the space of dead versions is reclaimed, even with any one node down.
 //!
-//! From a state, every client is taken to have died and every late message to be lost. Then collectors that nobody
-//! disturbs go through the references of the nodes that are up. When they are done, each reference left is to the
-//! version that the row names (or of an upload that nobody ended), and no data are there without one. In a deleted bucket
-//! nothing is left.
+//! Starting from a given state, all clients crash and all delayed messages are lost. The collector then processes the
+//! references of the running nodes without interference. Afterwards, every remaining reference must belong to the
+//! current version or to an unfinished upload, and no node may have data without a reference. In a deleted bucket,
+//! nothing may remain.
 
 use std::sync::Arc;
 
 use trellis_spec::block::{Data, Finding};
 use trellis_spec::row::{Row, UploadState, VersionId};
 
-use super::bucket::says_deleted;
+use super::bucket::newest_is_deleted;
 use super::check::version;
 use super::node::held;
-use super::state::{Ended, Slot, Stage, State};
+use super::state::{AttemptEnd, Slot, Stage, State};
 use super::{Action, BlockWorld, ROW_REPLICAS};
 
-/// More steps than one undisturbed inquiry needs.
+/// An upper bound on the steps of one inquiry without contention.
 const STEPS_MAX: usize = 60;
 
 impl BlockWorld {
@@ -25,10 +25,10 @@ impl BlockWorld {
     }
 
     fn drains_without(&self, state: &State, down: u8) -> bool {
-        super::rules::enter(self.lacks);
+        super::rules::select(self.missing_guard);
         let mut state = state.clone();
         for process in &mut state.processes {
-            (process.stage, process.call) = (Arc::new(Stage::Over), None);
+            (process.stage, process.call) = (Arc::new(Stage::Done), None);
         }
         for node in (0..).take(state.nodes.len()) {
             let node = state.node(node);
@@ -42,7 +42,7 @@ impl BlockWorld {
         versions.sort();
         versions.dedup();
         for version in versions {
-            if !self.settle_inquiry(&mut state, version, down) {
+            if !self.run_inquiry(&mut state, version, down) {
                 return false;
             }
             if state.dead.contains_key(&version) {
@@ -57,23 +57,23 @@ impl BlockWorld {
         up().all(|at| Self::is_clean(&state, at, down))
     }
 
-    /// Runs one inquiry with nobody else about; did it end?
-    fn settle_inquiry(&self, state: &mut State, version: VersionId, down: u8) -> bool {
+    /// Runs one inquiry without contention, and returns whether it finished.
+    fn run_inquiry(&self, state: &mut State, version: VersionId, down: u8) -> bool {
         let at = self.collector();
         let plan = super::Plan { stamps: 8, ..self.plan };
-        let alone = BlockWorld { plan, ..*self };
-        alone.inquire(state, version);
+        let isolated = BlockWorld { plan, ..*self };
+        isolated.inquire(state, version);
         for _ in 0..STEPS_MAX {
-            if *state.process(at).stage == Stage::Over {
+            if *state.process(at).stage == Stage::Done {
                 return true;
             }
             let open = |node: &u8| state.nodes[usize::from(*node)].slots[usize::from(at)] == Slot::Open;
             let next = (0..ROW_REPLICAS).filter(|node| *node != down).find(open);
             match next {
-                Some(node) => alone.act(state, Action::Deliver(at, node)),
-                None if alone.patience(state, at).is_some() => alone.act(state, Action::Patience(at)),
-                // It waits for the node that is down, until its time is over: in a deleted bucket the bucket's row tells.
-                None if self.has_bucket() => alone.on_ended(state, at, Ended::Inquiry(Finding::Unreached)),
+                Some(node) => isolated.act(state, Action::Deliver(at, node)),
+                None if isolated.on_timeout(state, at).is_some() => isolated.act(state, Action::Patience(at)),
+                // The inquiry waits for the failed node until its deadline, and then reads the bucket's row.
+                None if self.has_bucket() => isolated.on_ended(state, at, AttemptEnd::Inquiry(Finding::Unreached)),
                 None => return false,
             }
         }
@@ -88,15 +88,15 @@ impl BlockWorld {
             .max_by_key(|accepted| accepted.ballot)
             .and_then(version);
         let up = (0..).zip(state.row_nodes()).filter(|(number, _)| *number != down);
-        let is_gone = says_deleted(up.map(|(_, node)| node));
+        let is_deleted = newest_is_deleted(up.map(|(_, node)| node));
         let needed = |reference: &VersionId| {
-            !is_gone && (Some(*reference) == current || Self::is_upload_open(state, *reference))
+            !is_deleted && (Some(*reference) == current || Self::is_upload_open(state, *reference))
         };
         let data_accounted = node.data == Data::Absent || !node.references.is_empty();
         data_accounted && node.mark.is_none() && node.references.keys().all(needed)
     }
 
-    /// Is it an upload's version, and may the upload go on?
+    /// Whether the version belongs to an upload that can still be completed.
     fn is_upload_open(state: &State, version: VersionId) -> bool {
         let uploads = state.nodes.iter().filter_map(|node| node.upload.accepted.as_ref());
         let newest = uploads.max_by_key(|accepted| accepted.ballot);
@@ -104,7 +104,7 @@ impl BlockWorld {
             .and_then(|accepted| accepted.content.live())
             .and_then(Row::upload)
             .is_some_and(|upload| matches!(upload.state, UploadState::Open | UploadState::Completing(_)));
-        // An upload's references carry no time of their own.
+        // The references of an upload have no deadline.
         let of_upload = |node: &Arc<super::Node>| {
             node.references
                 .get(&version)

@@ -1,25 +1,29 @@
-//! A world of one object, its upload, and the one block that all their versions share.
+//! One object, its multipart upload, and one block that all their versions share (claim C10).
 //!
-//! Clients put, copy, delete, upload in parts, give uploads up and delete the bucket; a collector asks which versions are
-//! dead; nodes drop and delete. Rows are the registers of the specification, blocks its rules; a request is handled and its answer heard
-//! in one step, as in [`super::rows`]. What was sent and not handled when its sender went on may arrive at any later
-//! time. A coordinator that sleeps, or died, is one that takes no more steps.
+//! Clients put, copy and delete the object, complete or abort the upload, and delete the bucket. A collector inquires
+//! which versions are *dead*, meaning that they can never be current again. Nodes drop the references of dead versions,
+//! and delete unreferenced data. Rows and blocks follow the rules of `spec`.
 //!
-//! Nodes are alike and kept sorted, but where the blocks' partition moves; therefore the answers of a round are kept at the
-//! nodes. The blocks' partition may move from nodes 1, 2, 3 to nodes 2, 3, 4 while all this goes on; the rows stay.
+//! As in [`super::rows`], a node serves a request and the sender receives the reply in one step. A request that is
+//! unserved at the end of its round can arrive at any later time. A coordinator that stalls or crashes is one that
+//! takes no further step.
+//!
+//! The block's partition can move from nodes 0, 1, 2 to nodes 1, 2, 3 at any time, but the rows never move. Without
+//! such a move, the nodes are interchangeable and are kept sorted. The replies of a round are therefore stored with the
+//! nodes.
 
 mod act;
 mod bucket;
 mod check;
 mod drain;
-mod inquire;
-mod news;
+mod events;
+mod inquiry;
+mod last_result;
 mod node;
-mod plot;
+mod replay;
 mod rules;
 mod show;
 mod state;
-mod tell;
 mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,120 +41,127 @@ use trellis_spec::row::{UploadState, VersionId};
 use trellis_spec::stamp::Stamp;
 
 use crate::story::svg::picture;
-use crate::story::walk::Told;
+use crate::story::walk::Replayable;
 
-pub use super::rows::of_block::{Cue, Holding, Program, Share};
+pub use super::rows::block_replay::{BlockAction, BlockReplica, BlockScenario, Program};
 pub use check::search;
-pub use state::{Answer, Call, Key, Node, Process, Slot, State};
+pub use state::{Call, Key, Node, NodeReply, Process, Slot, State};
 
-use news::News;
+use last_result::LastResult;
 use state::Stage;
 
-/// Rows live on the first so many nodes.
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    BlockAction as Cue, BlockReplica as Holding, BlockScenario as Share, NodeReply as Answer,
+    StragglerTimeout as Patience,
+};
+
+/// The number of nodes that store the rows. They come first among the nodes.
 const ROW_REPLICAS: u8 = 3;
-/// A client's versions are numbered from its own number times this.
+/// The number of version numbers that are reserved for each client.
 const TRIES_MAX: u8 = 4;
 
-/// What happens in a world, apart from its rules.
+/// The clients, faults and bounds of a world.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The clients.
+    /// The program of each client.
     pub programs: &'static [Program],
-    /// A put may be proposed for so long after it began; clients' clocks are ten apart.
+    /// How long after its start a PUT may propose its version. The clients' clocks are 10 units apart.
     pub valid: u64,
-    /// Versions that one put may use up.
+    /// The number of versions that one PUT may use.
     pub versions: u8,
-    /// Stamps that one operation may use up besides its first.
+    /// The number of stamps that one operation may use in addition to its first.
     pub stamps: u8,
-    /// Whether processes go on without nodes that are slow to answer.
-    pub patience: Patience,
-    /// How often the collector asks.
+    /// Whether processes can stop waiting for slow nodes.
+    pub patience: StragglerTimeout,
+    /// The number of inquiries by the collector.
     pub inquiries: u8,
-    /// How many nodes may crash in the middle of storing.
+    /// The number of crashes that can occur while a node stores the block.
     pub crashes: u8,
-    /// Whether answers get lost.
+    /// Whether replies can be lost.
     pub losses: Losses,
-    /// Whether the block's lock is held from looking to deleting.
+    /// Whether a node holds the block's lock from the check for references until the deletion.
     pub lock: Lock,
-    /// Whether what is beside an object is changed only where its row is still the one that was read.
+    /// Whether a metadata change is conditional on the row that it read.
     pub changes: Changes,
-    /// Whether the blocks' partition moves.
+    /// Whether the block's partition moves.
     pub moves: Moves,
-    /// What is claimed besides.
+    /// Whether the reclamation of space is checked.
     pub drains: Drains,
 }
 
-/// Do processes go on without nodes that are slow to answer?
+/// Whether processes can stop waiting for slow nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
-    /// No: only when those that answered are reason enough.
+pub enum StragglerTimeout {
+    /// A process continues only when the replies that it has received are decisive.
     Endless,
-    /// At any time.
+    /// The straggler timeout can expire at any time.
     Short,
 }
 
-/// Do answers get lost?
+/// Whether replies can be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Losses {
-    /// None.
+    /// Every reply arrives.
     Never,
-    /// Any.
+    /// Any reply to a client can be lost.
     Allowed,
 }
 
-/// Is the block's lock held from looking for references to deleting the data?
+/// Whether a node holds the block's lock from the check for references until the deletion of the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lock {
-    /// Yes.
+    /// The check and the deletion are one step.
     Held,
-    /// No.
+    /// A reference can be added between the check and the deletion.
     NotHeld,
 }
 
-/// Is what is beside an object changed only where its row is still the one that was read?
+/// Whether a change of an object's metadata is conditional on the row that it read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// Yes.
+    /// The change is a compare-and-swap.
     Guarded,
-    /// No.
+    /// The change is an unconditional write.
     Blind,
 }
 
-/// Does the blocks' partition move?
+/// Whether and how the block's partition moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moves {
-    /// No.
+    /// The partition does not move.
     Never,
-    /// Once, as the rules say.
+    /// The partition moves once, according to the protocol.
     Once,
-    /// The same, but one continuing owner is not synced in time.
+    /// As `Once`, but one continuing owner never syncs.
     WithoutOne,
-    /// Once, and nodes serve requests under older views.
+    /// As `Once`, but nodes serve requests under older views.
     Unchecked,
-    /// Once, and a source does not adopt the view of who pulls.
+    /// As `Once`, but the source of a pull does not adopt the puller's view.
     Unwedged,
-    /// Once, and the old set retires when one new owner is synced.
+    /// As `Once`, but the old layout is retired as soon as one new owner is synced.
     RetiredAtOne,
 }
 
-/// Is progress checked as well?
+/// Whether the world checks that the space of dead versions is reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drains {
-    /// No.
+    /// Only safety is checked.
     Unchecked,
-    /// In every state, with each node down in turn.
+    /// Reclamation is checked from every state, with each node down in turn.
     Checked,
 }
 
 impl Plan {
-    /// These clients on one layout, and one inquiry.
+    /// A plan with these clients, one layout and one inquiry.
     pub const fn of(programs: &'static [Program]) -> Self {
         Plan {
             programs,
             valid: 5,
             versions: 1,
             stamps: 0,
-            patience: Patience::Endless,
+            patience: StragglerTimeout::Endless,
             inquiries: 1,
             crashes: 0,
             losses: Losses::Never,
@@ -162,21 +173,21 @@ impl Plan {
     }
 }
 
-/// The world of a plan under some rules.
+/// A plan, and the guard that is missing, if any.
 #[derive(Clone, Copy)]
 pub struct BlockWorld {
     plan: Plan,
-    lacks: Option<Flaw>,
-    /// Are nodes sorted?
+    missing_guard: Option<Flaw>,
+    /// Whether the nodes are kept sorted, which merges symmetric states.
     sorted: bool,
 }
 
-/// What is said of a state.
+/// The result of checking a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing is wrong.
+    /// All invariants hold.
     Fine,
-    /// This does not hold.
+    /// The invariant with this name is violated.
     Violated(&'static str),
 }
 
@@ -189,52 +200,52 @@ impl Display for Verdict {
     }
 }
 
-/// What may happen. Nodes, processes and versions go by their numbers.
+/// One step. Nodes, processes and versions are identified by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Action {
-    /// The collector asks about a version.
+    /// The collector starts an inquiry about a version.
     Inquire(u8),
-    /// A node handles what a process asks, and is heard.
+    /// The request of a process (first number) is served by a node (second number), and the reply is received.
     Deliver(u8, u8),
-    /// A node handles it, and its answer is lost.
+    /// As `Deliver`, but the reply is lost.
     Lose(u8, u8),
-    /// A node crashes after its first step of storing.
+    /// As `Lose`, but the node crashes after the first step of storing the block.
     Cut(u8, u8),
-    /// A process goes on without the nodes that did not answer.
+    /// The straggler timeout of a process expires.
     Patience(u8),
-    /// A node handles what nobody waits for, by its place there.
+    /// A node serves the delayed request with this index.
     Late(u8, u8),
-    /// A node drops its reference of a version that is dead.
+    /// A node drops its reference to a dead version.
     Drop(u8, u8),
-    /// A node that holds no lock sees that the data may go.
+    /// A node finds the data unreferenced, without holding the lock.
     Notice(u8),
     /// A node deletes the data.
     Delete(u8),
-    /// The new owner hears of the new layout.
+    /// The new owner learns of the new layout.
     Learn,
     /// An owner of the new layout pulls from a node of the old one.
     Pull(u8, u8),
-    /// It fetches the data.
+    /// A syncing node fetches the data.
     Fetch(u8),
-    /// It is synced.
+    /// A node finishes its sync.
     Synced(u8),
     /// A node learns that the old layout is retired.
     Retire(u8),
-    /// The node that left drops everything.
+    /// The node that left the partition drops its references and data.
     Leave,
 }
 
 impl BlockWorld {
-    /// The world of a plan; the rules lack this guard.
-    pub fn new(plan: Plan, lacks: Option<Flaw>) -> Self {
+    /// The world of a plan, without the given guard.
+    pub fn new(plan: Plan, missing_guard: Option<Flaw>) -> Self {
         BlockWorld {
             plan,
-            lacks,
+            missing_guard,
             sorted: plan.moves == Moves::Never,
         }
     }
 
-    /// The same without symmetry: every node keeps its place, and so its name.
+    /// The same world without symmetry reduction, so that every node keeps its position and its name.
     pub fn unsorted(self) -> Self {
         BlockWorld { sorted: false, ..self }
     }
@@ -251,7 +262,7 @@ impl BlockWorld {
         u8::try_from(self.plan.programs.len()).unwrap_or(u8::MAX)
     }
 
-    /// The sets of the blocks' partition in a view.
+    /// The replica sets of the block's partition in a view.
     fn sets(view: View) -> ReplicaSets {
         let layouts = view.lo.0..=view.hi.0;
         ReplicaSets::new(
@@ -273,7 +284,7 @@ impl BlockWorld {
         (version.0[0] - 1) / TRIES_MAX
     }
 
-    /// All clients have sent what they begin with.
+    /// The initial state, in which every client has sent its first request.
     fn start(&self, times: Vec<u64>) -> State {
         let mut node = Node {
             object: Cell::default(),
@@ -313,7 +324,7 @@ impl BlockWorld {
             node.data = Data::Verified;
         }
         let process = |_| Process {
-            stage: Arc::new(Stage::Over),
+            stage: Arc::new(Stage::Done),
             step: 0,
             stamps: 0,
             tries: 0,
@@ -325,7 +336,7 @@ impl BlockWorld {
             call: None,
             upload: OpId::default(),
             deletion: Default::default(),
-            news: News::default(),
+            result: LastResult::default(),
         };
         let mut state = State {
             nodes: (0..self.node_count()).map(|_| Arc::new(node.clone())).collect(),
@@ -339,12 +350,12 @@ impl BlockWorld {
             dropped: false,
             deleted: false,
         };
-        (0..self.collector()).for_each(|client| self.begin(&mut state, client, 0));
+        (0..self.collector()).for_each(|client| self.start_client(&mut state, client, 0));
         state
     }
 }
 
-/// The version of this number.
+/// The version with this number.
 fn numbered(version: u8) -> VersionId {
     VersionId([version; 16])
 }
@@ -356,7 +367,7 @@ fn first_view() -> View {
     }
 }
 
-/// All orders in which clocks of so many clients can stand.
+/// Every possible order of the clients' clocks.
 fn orders(clients: usize) -> Vec<Vec<u64>> {
     let mut orders = vec![vec![]];
     for _ in 0..clients {
@@ -377,7 +388,7 @@ impl Model for BlockWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        rules::enter(self.lacks);
+        rules::select(self.missing_guard);
         orders(self.plan.programs.len())
             .into_iter()
             .map(|times| self.start(times))
@@ -385,7 +396,7 @@ impl Model for BlockWorld {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        rules::enter(self.lacks);
+        rules::select(self.missing_guard);
         self.process_actions(state, actions);
         self.node_actions(state, actions);
         if self.moves() {
@@ -394,10 +405,10 @@ impl Model for BlockWorld {
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        rules::enter(self.lacks);
+        rules::select(self.missing_guard);
         let mut next = state.clone();
         self.act(&mut next, action);
-        self.tidy(&mut next);
+        self.normalize(&mut next);
         Some(next)
     }
 

@@ -1,8 +1,8 @@
-//! What nodes do: answer, drop, notice, delete.
+//! The steps of nodes: serving requests, dropping references and deleting data.
 
 use std::sync::Arc;
 
-use trellis_spec::block::{Brought, Data, Held, Kept, StoreStep, Storing, removable};
+use trellis_spec::block::{Data, ReferenceState, StorePayload, StoreReply, StoreStep, Storing, removable};
 use trellis_spec::gate::GateState;
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::register::{Request, Served};
@@ -11,7 +11,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::check::admitted;
 use super::rules::R;
-use super::state::{Answer, Call, Key, Node, State};
+use super::state::{Call, Key, Node, NodeReply, State};
 use super::{Action, BlockWorld, Lock, Moves};
 
 impl BlockWorld {
@@ -32,33 +32,43 @@ impl BlockWorld {
         }
     }
 
-    /// A node handles a request; `cut` lets it crash after its first step of storing.
-    pub(super) fn handle(&self, node: &mut Node, call: &Call, cut: bool) -> Option<Answer> {
+    /// Serves a request. With `cut`, the node crashes after the first step of storing the block, and returns `None`.
+    pub(super) fn handle(&self, node: &mut Node, call: &Call, cut: bool) -> Option<NodeReply> {
         match call {
             Call::Row(key, request) => {
                 let served = self.serve(node, *key, request);
                 if let Some(changed) = served.changed {
                     *node.cell_mut(*key) = changed;
                 }
-                Some(Answer::Row(served.reply))
+                Some(NodeReply::Row(served.reply))
             }
-            Call::Scan => Some(Answer::Scanned(node.scan())),
+            Call::Scan => Some(NodeReply::Scanned(node.scan())),
             Call::Keep {
                 reference,
                 with_data,
                 view,
             } => {
                 if self.plan.moves != Moves::Unchecked && (node.view.hi > view.hi || node.view.lo > view.lo) {
-                    return Some(Answer::Stale(node.view));
+                    return Some(NodeReply::Stale(node.view));
                 }
                 node.view = node.view.join(*view);
-                let brought = if *with_data { Brought::Data } else { Brought::Nothing };
-                self.keep(node, reference, brought, cut).map(Answer::Kept)
+                let brought = if *with_data {
+                    StorePayload::Data
+                } else {
+                    StorePayload::Nothing
+                };
+                self.keep(node, reference, brought, cut).map(NodeReply::Kept)
             }
         }
     }
 
-    fn keep(&self, node: &mut Node, reference: &BlockReference, brought: Brought, cut: bool) -> Option<Kept> {
+    fn keep(
+        &self,
+        node: &mut Node,
+        reference: &BlockReference,
+        brought: StorePayload,
+        cut: bool,
+    ) -> Option<StoreReply> {
         let mut storing: Storing<R> = Storing::new(brought);
         loop {
             storing = match storing.step() {
@@ -89,22 +99,28 @@ impl BlockWorld {
     }
 
     fn serve_behind(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
-        // Rows stay where they are: every request is admitted.
+        // The rows never move, so every request is admitted.
         let cell = node.cell(key).clone();
         let floor = Stamp::ZERO;
         let stored = StoredRow { cell, floor, gate };
         serve_row::<Row, R>(&admitted(), &stored, u64::MAX, 0, request)
     }
 
-    /// Forgets what is on its way and would change nothing any more; sorts what is alike.
-    pub(super) fn tidy(&self, state: &mut State) {
-        self.purge(state);
+    /// Whether the previous node is identical, so that its actions cover this node's by symmetry.
+    pub(super) fn has_twin(&self, state: &State, at: u8) -> bool {
+        let at = usize::from(at);
+        self.sorted && at > 0 && state.nodes[at] == state.nodes[at - 1]
+    }
+
+    /// Drops the delayed requests that can no longer change anything, and sorts the nodes if they are interchangeable.
+    pub(super) fn normalize(&self, state: &mut State) {
+        self.drop_obsolete(state);
         if self.sorted {
             state.nodes.sort();
         }
     }
 
-    pub(super) fn purge(&self, state: &mut State) {
+    pub(super) fn drop_obsolete(&self, state: &mut State) {
         for node in &mut state.nodes {
             let matters = |call: &Call| match call {
                 // A gate that is closed now may be open when the message arrives.
@@ -125,11 +141,11 @@ impl BlockWorld {
     }
 }
 
-/// The references of a node, as its deletion looks at them.
-pub(super) fn held(node: &Node) -> Held {
+/// The state of a node's references, as the rule for deleting data needs it.
+pub(super) fn held(node: &Node) -> ReferenceState {
     match (node.references.is_empty(), node.mark) {
-        (false, _) => Held::Referenced,
-        (true, Some(mark)) => Held::Marked(mark),
-        (true, None) => Held::Unknown,
+        (false, _) => ReferenceState::Referenced,
+        (true, Some(mark)) => ReferenceState::Marked(mark),
+        (true, None) => ReferenceState::Unknown,
     }
 }

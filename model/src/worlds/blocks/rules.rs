@@ -1,24 +1,24 @@
-//! The rules in force in a world of blocks, chosen when it runs: the world is compiled once, not once for each guard.
+//! Selects the missing guard at run time, so that the block world is compiled once rather than once per guard.
 
 use std::cell::Cell;
 
 use trellis_spec::flaw::{Flaw, Rules};
 
-/// The rules of the world that is at work on this thread.
+/// The rules of the world that is running on this thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct R;
 
 thread_local! {
-    static LACKS: Cell<Option<Flaw>> = const { Cell::new(None) };
+    static MISSING_GUARD: Cell<Option<Flaw>> = const { Cell::new(None) };
 }
 
-/// A world is at work on this thread from now on whose rules lack this guard.
-pub(super) fn enter(lacks: Option<Flaw>) {
-    LACKS.set(lacks);
+/// Selects the missing guard for the current thread.
+pub(super) fn select(missing_guard: Option<Flaw>) {
+    MISSING_GUARD.set(missing_guard);
 }
 
 impl Rules for R {
     fn lacks(flaw: Flaw) -> bool {
-        LACKS.get() == Some(flaw)
+        MISSING_GUARD.get() == Some(flaw)
     }
 }

@@ -1,20 +1,21 @@
-//! States and steps of a world of blocks for people.
+//! States and messages of a block world as text.
 //!
-//! `v0` is the first version that client 0 writes, `v0.1` its second. Stamps are shown with the number of who chose them.
+//! `v0` is the first version that client 0 writes, and `v0.1` is its second. A stamp is shown with the number of its
+//! issuer.
 
 use std::fmt;
 
-use trellis_spec::block::{Data, Kept};
+use trellis_spec::block::{Data, StoreReply};
 use trellis_spec::register::{Accepted, Cell, Content, Reply, Request};
 use trellis_spec::row::{BucketState, Row, UploadState, VersionId};
 
-use super::state::{Answer, Call, Node, Process, Slot, Stage, State, old_upload};
+use super::state::{Call, Node, NodeReply, Process, Slot, Stage, State, old_upload};
 use super::{BlockWorld, Program, TRIES_MAX};
 use crate::worlds::rows::show::{show_stamp, show_view};
 use crate::worlds::rows::{Names, Table};
 
 impl State {
-    /// The state with these names of its nodes.
+    /// The state as a table, with these node names.
     pub(super) fn table(&self, names: &Names) -> Table {
         let untouched = old_upload(UploadState::Open, 0);
         let uploads = self.nodes.iter().any(|node| node.upload != untouched);
@@ -28,7 +29,7 @@ impl State {
             ("gate", has_bucket),
             ("references", true),
             ("data", true),
-            ("knows", moves),
+            ("view", moves),
         ];
         let shown = |cells: [String; 8]| {
             let cells = cells.into_iter().zip(columns);
@@ -58,7 +59,7 @@ impl State {
         }
     }
 
-    /// What is on its way, how far everybody is, and what was proved.
+    /// The lines below the table: requests in flight, the progress of each process, and the versions proved dead.
     fn below(&self, names: &Names, by_name: &[u8]) -> Vec<String> {
         let mut lines = Vec::new();
         for index in by_name {
@@ -74,7 +75,7 @@ impl State {
         lines
     }
 
-    /// The last process is the collector.
+    /// The name of a process. The last process is the collector.
     pub(super) fn name(&self, process: usize) -> String {
         if process + 1 == self.processes.len() {
             "collector".to_owned()
@@ -92,7 +93,7 @@ impl fmt::Debug for State {
 }
 
 impl BlockWorld {
-    /// What a client is about to do.
+    /// Describes a client's program.
     pub(super) fn program(&self, client: u8) -> String {
         let name = version(Self::version(client, 0));
         match self.plan.programs[usize::from(client)] {
@@ -111,12 +112,14 @@ impl BlockWorld {
 
 fn progress(process: &Process, slots: &str) -> String {
     match (&*process.stage, &process.call) {
-        (Stage::Over, _) | (_, None) => process.news.text().unwrap_or("nothing to do").to_owned(),
-        (Stage::Placing(_) | Stage::Row(..) | Stage::Listing(_), Some(asked)) => format!("{} [{slots}]", call(asked)),
+        (Stage::Done, _) | (_, None) => process.result.text().unwrap_or("nothing to do").to_owned(),
+        (Stage::Placing(_) | Stage::Row(..) | Stage::Listing(_), Some(request)) => {
+            format!("{} [{slots}]", call(request))
+        }
     }
 }
 
-/// One letter for how a request stands: not asked, not handled, handled, heard.
+/// One character for the state of a request at a node: not sent, not served, reply lost, or reply received.
 fn slot(slot: &Slot) -> char {
     match slot {
         Slot::Empty => '-',
@@ -214,21 +217,21 @@ pub(super) fn call(call: &Call) -> String {
     }
 }
 
-pub(super) fn answer(answer: &Answer) -> String {
-    match answer {
-        Answer::Kept(Kept::Both) => "reference and data are present".to_owned(),
-        Answer::Kept(Kept::NeedData) => "the reference is present, the data is not".to_owned(),
-        Answer::Kept(Kept::Neither) => "nothing is stored".to_owned(),
-        Answer::Stale(view) => format!("view rejected, the node has {}", show_view(*view)),
-        Answer::Scanned(scanned) => {
+pub(super) fn show_reply(response: &NodeReply) -> String {
+    match response {
+        NodeReply::Kept(StoreReply::Both) => "reference and data are present".to_owned(),
+        NodeReply::Kept(StoreReply::NeedData) => "the reference is present, the data is not".to_owned(),
+        NodeReply::Kept(StoreReply::Neither) => "nothing is stored".to_owned(),
+        NodeReply::Stale(view) => format!("view rejected, the node has {}", show_view(*view)),
+        NodeReply::Scanned(scanned) => {
             let object = scanned.rows.first().map(|(_, object)| object);
             format!("{}, and the gate is {:?}", held(object), scanned.gate.gate).to_lowercase()
         }
-        Answer::Row(Reply::Row { accepted }) => held(accepted.as_ref()),
-        Answer::Row(Reply::Accept) => "accepted".to_owned(),
-        Answer::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", held(accepted.as_ref())),
-        Answer::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
-        Answer::Row(Reply::Gated) => "the gate is closed".to_owned(),
-        Answer::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
+        NodeReply::Row(Reply::Row { accepted }) => held(accepted.as_ref()),
+        NodeReply::Row(Reply::Accept) => "accepted".to_owned(),
+        NodeReply::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", held(accepted.as_ref())),
+        NodeReply::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
+        NodeReply::Row(Reply::Gated) => "the gate is closed".to_owned(),
+        NodeReply::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
     }
 }

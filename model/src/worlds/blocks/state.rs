@@ -1,9 +1,9 @@
-//! What a world of blocks consists of.
+//! The state of a block world.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use trellis_spec::block::{Data, Dead, Inquiry, Kept, Mark, Placing, Pulling};
+use trellis_spec::block::{Data, Dead, Inquiry, Mark, Placing, Pulling, StoreReply};
 use trellis_spec::gate::{Deletion, Emptiness};
 use trellis_spec::layout::View;
 use trellis_spec::listing::{Listing, ListingStep, Scanned};
@@ -17,23 +17,23 @@ use trellis_spec::row::{
 };
 use trellis_spec::stamp::Stamp;
 
-use super::news::News;
+use super::last_result::LastResult;
 use super::rules::R;
 
-/// The rows: the object's, the upload's, and those of their bucket.
+/// Identifies one of the four rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
-    /// The one object.
+    /// The object.
     Object,
-    /// The one upload of it.
+    /// The object's multipart upload.
     Upload,
-    /// The gate that both must pass.
+    /// The gate that writes to the object and the upload must pass.
     Gate,
     /// The bucket.
     Bucket,
 }
 
-/// One storage node: its rows, the one block, and the messages between it and the processes.
+/// One storage node: its rows, its replica of the block, and the messages between it and the processes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
     pub(super) object: Cell<Row>,
@@ -41,132 +41,132 @@ pub struct Node {
     pub(super) references: BTreeMap<VersionId, BlockReference>,
     pub(super) mark: Option<Mark>,
     pub(super) data: Data,
-    /// Somebody looked, without the lock, and saw that the data may go.
+    /// The node has found the data unreferenced without holding the lock.
     pub(super) noticed: bool,
     pub(super) view: View,
     pub(super) synced: bool,
-    /// For each process: how its present request stands here.
+    /// The state of each process's current request at this node.
     pub(super) slots: Vec<Slot>,
-    /// Requests on their way to it that nobody waits for.
+    /// Requests of finished rounds that can still arrive.
     pub(super) late: BTreeSet<Call>,
     pub(super) gate: Cell<Row>,
     pub(super) bucket: Cell<Row>,
 }
 
-/// How a process's request stands at one node.
+/// The state of a process's request at one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Slot {
-    /// There is none.
+    /// No request was sent.
     #[default]
     Empty,
-    /// It was not handled.
+    /// The request has not been served.
     Open,
-    /// It was handled, and the answer is lost.
+    /// The request was served, but the reply was lost.
     Served,
-    /// The process has this answer.
-    Answered(Answer),
+    /// The process has received this reply.
+    Answered(NodeReply),
 }
 
-/// A node's answer.
+/// A node's reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Answer {
-    /// About the block.
-    Kept(Kept),
-    /// The node has a newer view of the blocks' partition.
+pub enum NodeReply {
+    /// The result of storing the block.
+    Kept(StoreReply),
+    /// The node has a newer view of the block's partition.
     Stale(View),
-    /// About a row.
+    /// The reply to a request for a row.
     Row(Reply<Row>),
-    /// What is in the bucket.
+    /// The contents of the bucket.
     Scanned(Scanned<Key, Row>),
 }
 
-/// Something that one process asks of nodes.
+/// A request from a process to nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Call {
-    /// Keep the block, or a reference to it.
+    /// Store the block, or only a reference to it.
     Keep {
         /// The reference.
         reference: BlockReference,
-        /// Are the data sent along?
+        /// Whether the request includes the data.
         with_data: bool,
         /// The sender's view of the block's partition.
         view: View,
     },
-    /// About a row.
+    /// A request for a row.
     Row(Key, Request<Row>),
-    /// What is in the bucket.
+    /// List the bucket.
     Scan,
 }
 
 /// An attempt on a row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum OnRow {
+pub(super) enum RowAttempt {
     Write(Write<Row, R>),
     Swap(Conditional<Row, Swap, R>),
     Read(Read<Row, R>),
     Inquiry(Inquiry<Row, R>),
 }
 
-/// How it ended.
-pub(super) enum Ended {
+/// The outcome of an attempt or a listing.
+pub(super) enum AttemptEnd {
     Write(WriteOutcome),
     Swap(ConditionalOutcome<Row>),
     Read(ReadOutcome<Row>),
     Inquiry(trellis_spec::block::Finding<Row>),
-    /// Is anything in the bucket? Nothing: another deletion took over.
+    /// Whether the bucket is empty; `None` if another deletion took over.
     Listed(Option<Emptiness>),
 }
 
-/// What a process is doing.
+/// The current activity of a process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Stage {
-    /// It brings the block to its replicas.
+    /// Sending the block to its replicas.
     Placing(Placing<R>),
-    /// It works on a row.
-    Row(Key, OnRow),
-    /// It looks into the bucket.
+    /// Running an attempt on a row.
+    Row(Key, RowAttempt),
+    /// Listing the bucket.
     Listing(Listing<Key, Row, R>),
-    /// It is over.
-    Over,
+    /// Finished, or idle.
+    Done,
 }
 
 /// A client, or the collector.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Process {
-    /// As it was when its present round began: the answers of that round are in the nodes' slots.
+    /// The stage at the start of the current round. The replies of that round are in the nodes' slots.
     pub(super) stage: Arc<Stage>,
-    /// Which of its program's steps it is at.
+    /// The current step of its program.
     pub(super) step: u8,
-    /// How many stamps its present operation has used up.
+    /// The number of retries of its current operation.
     pub(super) stamps: u8,
-    /// How many versions it has used up.
+    /// The number of versions that it has abandoned.
     pub(super) tries: u8,
-    /// The version that it writes, or asks about, and until when it may be proposed.
+    /// The version that it writes or inquires about. `until` is the deadline for proposing that version.
     pub(super) version: VersionId,
     pub(super) until: u64,
-    /// The stamp that its operation on a row has.
+    /// The stamp of its current attempt.
     pub(super) stamp: Stamp,
     pub(super) view: View,
     pub(super) round: u32,
     pub(super) call: Option<Call>,
-    /// The operation that made the upload row as it was last seen.
+    /// The operation that wrote the upload's row, when the process last saw it.
     pub(super) upload: OpId,
-    /// How far it is with the bucket, if it deletes that.
+    /// Its progress in deleting the bucket, if that is its program.
     pub(super) deletion: Deletion,
-    pub(super) news: News,
+    pub(super) result: LastResult,
 }
 
-/// A state.
+/// A state of the world.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct State {
     pub(super) nodes: Vec<Arc<Node>>,
-    /// The clients, and last the collector.
+    /// The clients, followed by the collector.
     pub(super) processes: Vec<Process>,
-    /// What was proved dead. A process that learned it may use it at any time.
+    /// The versions that were proved dead. Any node may act on a proof at any later time.
     pub(super) dead: BTreeMap<VersionId, Dead>,
-    /// What new owners have pulled, and under which view.
+    /// The progress of each new owner's pull, and the view under which it runs.
     pub(super) pulling: Vec<Option<(View, Pulling<R>)>>,
-    /// Versions that were stored under the first layout alone.
+    /// The versions whose block was stored while only the first layout was active.
     pub(super) stored_before: BTreeSet<VersionId>,
     pub(super) times: Vec<u64>,
     pub(super) inquiries: u8,
@@ -175,31 +175,31 @@ pub struct State {
     pub(super) deleted: bool,
 }
 
-impl OnRow {
-    pub(super) fn on(&mut self, input: Input<Row>) -> Step<Row, Ended> {
+impl RowAttempt {
+    pub(super) fn on(&mut self, input: Input<Row>) -> Step<Row, AttemptEnd> {
         match self {
-            OnRow::Write(write) => ended(write.on(input), Ended::Write),
-            OnRow::Swap(swap) => ended(swap.on(input), Ended::Swap),
-            OnRow::Read(read) => ended(read.on(input), Ended::Read),
-            OnRow::Inquiry(inquiry) => ended(inquiry.on(input), Ended::Inquiry),
+            RowAttempt::Write(write) => ended(write.on(input), AttemptEnd::Write),
+            RowAttempt::Swap(swap) => ended(swap.on(input), AttemptEnd::Swap),
+            RowAttempt::Read(read) => ended(read.on(input), AttemptEnd::Read),
+            RowAttempt::Inquiry(inquiry) => ended(inquiry.on(input), AttemptEnd::Inquiry),
         }
     }
 }
 
-/// A replica's answer to a deletion that looks into the bucket.
+/// Passes a replica's page to the listing of a deletion.
 pub(super) fn on_scanned(
     listing: &mut Listing<Key, Row, R>,
     from: trellis_spec::quorum::NodeId,
     scanned: Scanned<Key, Row>,
-) -> Step<Row, Ended> {
+) -> Step<Row, AttemptEnd> {
     match listing.on_scanned(from, scanned) {
         ListingStep::Wait => Step::Wait,
-        ListingStep::Done(page) => Step::Done(Ended::Listed(Some(page.emptiness::<R>()))),
-        ListingStep::Overtaken => Step::Done(Ended::Listed(None)),
+        ListingStep::Done(page) => Step::Done(AttemptEnd::Listed(Some(page.emptiness::<R>()))),
+        ListingStep::Overtaken => Step::Done(AttemptEnd::Listed(None)),
     }
 }
 
-fn ended<O>(step: Step<Row, O>, wrap: fn(O) -> Ended) -> Step<Row, Ended> {
+fn ended<O>(step: Step<Row, O>, wrap: fn(O) -> AttemptEnd) -> Step<Row, AttemptEnd> {
     match step {
         Step::Wait => Step::Wait,
         Step::Ask(ask) => Step::Ask(ask),
@@ -217,10 +217,13 @@ impl State {
         &mut self.processes[usize::from(at)]
     }
 
-    /// The same, as if nobody had heard anything.
-    pub(super) fn without_news(&self) -> Self {
+    /// This state, without the last result of any process.
+    pub(super) fn without_results(&self) -> Self {
         let mut state = self.clone();
-        state.processes.iter_mut().for_each(|process| process.news = News::None);
+        state
+            .processes
+            .iter_mut()
+            .for_each(|process| process.result = LastResult::None);
         state
     }
 
@@ -249,13 +252,13 @@ impl Node {
         }
     }
 
-    /// Does it hold this version's reference and verified data?
+    /// Whether the node holds this version's reference and verified data.
     pub(super) fn has(&self, version: VersionId) -> bool {
         self.data == Data::Verified && self.references.contains_key(&version)
     }
 }
 
-/// The row of the one object.
+/// The address of the object's row.
 pub(super) fn owner() -> Address {
     Address::object(BucketId::default(), 1, b"")
 }
@@ -270,7 +273,7 @@ pub(super) fn reference(version: VersionId, until: u64) -> BlockReference {
     }
 }
 
-/// The row's value for a version.
+/// The value of the object's row for a version.
 pub(super) fn object(version: VersionId) -> Row {
     Row::Object(trellis_spec::row::Object {
         version,
@@ -282,7 +285,7 @@ pub(super) fn object(version: VersionId) -> Row {
     })
 }
 
-/// The upload row, as it stands under this operation.
+/// The value of the upload's row.
 pub(super) fn upload(state: UploadState, until: u64) -> Row {
     Row::Upload(Upload {
         initiated_ms: 0,
@@ -293,10 +296,10 @@ pub(super) fn upload(state: UploadState, until: u64) -> Row {
     })
 }
 
-/// What the upload is completed to.
+/// The completion of the upload as this version.
 pub(super) fn completion(version: VersionId, stamp: Stamp) -> Completion {
     let Row::Object(object) = object(version) else {
-        unreachable!("it is an object");
+        unreachable!("`object` returns an object row");
     };
     Completion {
         op: OpId(version.0),
@@ -307,12 +310,12 @@ pub(super) fn completion(version: VersionId, stamp: Stamp) -> Completion {
     }
 }
 
-/// An object that was written long ago.
+/// An object's row that exists in the initial state.
 pub(super) fn old_object(version: VersionId) -> Cell<Row> {
     old(object(version))
 }
 
-/// An upload row that was written long ago.
+/// An upload's row that exists in the initial state.
 pub(super) fn old_upload(state: UploadState, until: u64) -> Cell<Row> {
     old(upload(state, until))
 }

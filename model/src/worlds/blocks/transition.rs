@@ -1,10 +1,11 @@
-//! The blocks' partition moves from nodes 0, 1, 2 to nodes 1, 2, 3.
+//! The move of the block's partition from nodes 0, 1, 2 to nodes 1, 2, 3.
 //!
-//! Only the new owner learns of the layout by itself; the others do by requests and pulls, which hides nothing.
+//! Only the new owner learns of the layout spontaneously. The others learn of it from requests and pulls, which hides
+//! no behaviour.
 
 use std::collections::BTreeMap;
 
-use trellis_spec::block::{Data, Pulled, Pulling};
+use trellis_spec::block::{Data, PulledReference, Pulling};
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 
@@ -14,7 +15,7 @@ use super::{Action, BlockWorld, Moves};
 
 pub(super) const OLD: [u8; 3] = [0, 1, 2];
 pub(super) const NEW: [u8; 3] = [1, 2, 3];
-/// The node that is new in the newer layout, and the one that is not in it any more.
+/// The node that joins the partition, and the node that leaves it.
 pub(super) const ENTERING: u8 = 3;
 pub(super) const LEAVING: u8 = 0;
 pub(super) const NEWEST: LayoutVersion = LayoutVersion(2);
@@ -40,8 +41,8 @@ impl BlockWorld {
                         .map(|source| Action::Pull(at, source)),
                 );
             }
-            let lacks = node(at).data == Data::Absent && !node(at).references.is_empty();
-            if lacks && state.nodes.iter().any(|other| other.data == Data::Verified) {
+            let needs_data = node(at).data == Data::Absent && !node(at).references.is_empty();
+            if needs_data && state.nodes.iter().any(|other| other.data == Data::Verified) {
                 actions.push(Action::Fetch(at));
             }
         }
@@ -77,7 +78,7 @@ impl BlockWorld {
         })
     }
 
-    pub(super) fn move_on(&self, state: &mut State, action: &Action) {
+    pub(super) fn apply_transition(&self, state: &mut State, action: &Action) {
         match action {
             Action::Learn => state.node(ENTERING).view.hi = NEWEST,
             Action::Pull(at, source) => self.pull(state, *at, *source),
@@ -93,7 +94,7 @@ impl BlockWorld {
         }
     }
 
-    /// What a new owner has pulled under the view that it has now.
+    /// The progress of a new owner's pull under its current view.
     fn pulling(state: &State, at: u8) -> Option<&Pulling<R>> {
         let view = state.nodes[usize::from(at)].view;
         let (under, pulling) = state.pulling[usize::from(at)].as_ref()?;
@@ -104,7 +105,7 @@ impl BlockWorld {
         let view = state.nodes[usize::from(at)].view;
         let from = state.node(source);
         if from.view.lo > view.lo {
-            // The old set is retired, and who pulls learns of it.
+            // The source reports that the old layout is retired.
             let lo = from.view.lo;
             state.node(at).view.lo = lo;
             return;
@@ -113,11 +114,11 @@ impl BlockWorld {
             from.view = from.view.join(view);
         }
         let data = from.data;
-        let reported = from.references.values().map(|reference| Pulled {
+        let reported = from.references.values().map(|reference| PulledReference {
             reference: reference.clone(),
             data,
         });
-        let reported: Vec<Pulled> = reported.collect();
+        let reported: Vec<PulledReference> = reported.collect();
         let node = state.node(at);
         for pulled in &reported {
             node.references
@@ -142,7 +143,7 @@ impl BlockWorld {
     }
 }
 
-/// Where a new owner pulls from: the older set, or its own where that is retired.
+/// The nodes from which a new owner pulls: those of the old layout, or of the new one once the old one is retired.
 fn sources(view: View) -> [u8; 3] {
     if view.lo < NEWEST { OLD } else { NEW }
 }

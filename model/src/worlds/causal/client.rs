@@ -12,7 +12,7 @@ use super::history::{Guarantee, Results, Writes};
 use super::script::Kind;
 use super::{Bytes, CausalWorld, Key, Late, Stage, State, id};
 use crate::worlds::exception::Exception;
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Client {
@@ -51,9 +51,9 @@ pub(super) struct Coordinator {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Task {
     /// An operation, and its current request.
-    Item(Key, Operation<Bytes, Less>, Option<Request<Bytes>>),
-    Scan(Key, Scan<Key, Bytes, Less>),
-    Watch(RangeWatch<Less>, Marker),
+    Item(Key, Operation<Bytes, MutantRules>, Option<Request<Bytes>>),
+    Scan(Key, Scan<Key, Bytes, MutantRules>),
+    Watch(RangeWatch<MutantRules>, Marker),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -329,7 +329,7 @@ impl CausalWorld {
             }
             range.new |= found;
         }
-        state.clients[self.script[op].client].reads[key] = (siblings.token::<Less>(), found);
+        state.clients[self.script[op].client].reads[key] = (siblings.token::<MutantRules>(), found);
     }
 
     fn found_page(
@@ -343,7 +343,7 @@ impl CausalWorld {
         let range = coordinator.range.as_mut().expect("it is a range operation");
         let marker = &state.clients[self.script[op].client].marker;
         let changes = range.changes.get_or_insert_with(|| Changes::since(marker.clone()));
-        changes.add_page::<_, _, Less>(&page);
+        changes.add_page::<_, _, MutantRules>(&page);
         (range.next_page, range.suspects) = (page.bound, page.suspects.clone().into_iter().collect());
         for key in (start..page.bound.unwrap_or(self.keys)).filter(|key| !page.suspects.contains_key(key)) {
             match page.items.get(&key) {
@@ -364,7 +364,8 @@ impl CausalWorld {
         self.setup.omits_seen && self.script[op].kind == Kind::PollRange
     }
 
-    /// Whether the world must show the part of [`Exception::PurgedDeletion`] that only K3 has: a tombstone that reappears.
+    /// Whether the world must show the part of [`Exception::PurgedDeletion`] that only K3 has: a tombstone that
+    /// reappears.
     fn expects_returning_tombstone(&self) -> bool {
         self.expected == Some(Exception::PurgedDeletion) && self.setup.only == Some(Guarantee::MonotonicReads)
     }
@@ -398,7 +399,8 @@ impl CausalWorld {
         self.notify(state, op, Event::Start);
     }
 
-    /// Whether the operation is a poll that would wait forever although its client does not know of an acknowledged write.
+    /// Whether the operation is a poll that would wait forever although its client does not know of an acknowledged
+    /// write.
     pub(super) fn misses_write(&self, state: &State, op: usize) -> bool {
         let Some(coordinator) = state.calls[op].coordinator().filter(|running| running.watching != 0) else {
             return false;

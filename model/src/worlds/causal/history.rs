@@ -77,8 +77,8 @@ impl History {
         self.replaced_by(Writes::MAX) | self.purged
     }
 
-    /// Records a read of the item that has the writes `item`, and evaluates K1 to K3. If `may_return` is set, a tombstone that
-    /// is being purged may be returned once more, because it means the same as an absent item.
+    /// Records a read of the item that has the writes `item`, and evaluates K1 to K3. If `may_return` is set, a
+    /// tombstone that is being purged may be returned once more, because it means the same as an absent item.
     pub(super) fn read(
         &mut self,
         before: Results,
@@ -106,8 +106,8 @@ impl History {
         ]
     }
 
-    /// Whether a client that has seen `seen`, including the live values `live`, knows of all acknowledged writes of `item`.
-    /// It need not know of a purged deletion, unless that deleted one of its live values.
+    /// Whether a client that has seen `seen`, including the live values `live`, knows of all acknowledged writes of
+    /// `item`. It need not know of a purged deletion, unless that deleted one of its live values.
     pub(super) fn is_current(&self, seen: Writes, live: Writes, item: Writes) -> bool {
         let acknowledged = self.results.acknowledged & item;
         self.accounts_for(seen, acknowledged) && self.replaced_by(acknowledged) & live == 0

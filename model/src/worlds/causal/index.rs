@@ -1,7 +1,8 @@
 //! The index of a bucket's items and the emptiness check of its deletion, on the three replicas of one partition.
 //!
 //! There are two partition keys with one item each. Messages are lost, duplicated and delayed as in the
-//! [world of items](super), whose [scripts](super::script) have the same `B`, `W`, `D` and `R`. A script ends with one of:
+//! [world of items](super), whose [scripts](super::script) have the same `B`, `W`, `D` and `R`. A script ends with one
+//! of:
 //!
 //! | Letter | Operation |
 //! |---|---|
@@ -26,7 +27,7 @@ use trellis_spec::stamp::{Incarnation, Stamp};
 use super::history::{History, Writes, lines};
 use super::{Bytes, Key, id, select_rules};
 use crate::search::check::{Report, Search, explore};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 const NODES: usize = 3;
 const KEYS: usize = 2;
@@ -56,7 +57,7 @@ struct Line {
 #[derive(Clone, Debug)]
 pub struct IndexWorld {
     script: Vec<Line>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 /// The replicas, the operations, and the history on which the guarantees are evaluated.
@@ -92,10 +93,10 @@ enum Call {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Task {
     /// An operation, and its current request.
-    Item(Operation<Bytes, Less>, Request<Bytes>),
+    Item(Operation<Bytes, MutantRules>, Request<Bytes>),
     /// The scan of the page that starts at a key, and the writes that were acknowledged before the first page.
-    Index(IndexScan<Key, Less>, Key, Writes),
-    Emptiness(EmptinessCheck<Less>),
+    Index(IndexScan<Key, MutantRules>, Key, Writes),
+    Emptiness(EmptinessCheck<MutantRules>),
 }
 
 /// One step. Operations and nodes are identified by their index.
@@ -114,7 +115,8 @@ pub enum Action {
 }
 
 impl Kind {
-    /// The recorded length of the value that this writes. A replacement is longer, so that a stale value shows in the counts.
+    /// The recorded length of the value that this writes. A replacement is longer, so that a stale value shows in the
+    /// counts.
     fn length(self) -> Option<u64> {
         match self {
             Kind::Insert => Some(1),
@@ -154,12 +156,12 @@ fn totals(item: &Item) -> Option<Totals> {
 
 impl Node {
     fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
-        (self.replica).serve::<_, Less>(&key, &self.rows[key], self.gate.gate, request)
+        (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], self.gate.gate, request)
     }
 
     fn serve(&mut self, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
         let (response, batch) = self.evaluate(key, request);
-        self.replica.commit::<_, Less>(&batch);
+        self.replica.commit::<_, MutantRules>(&batch);
         for (key, change) in batch.items {
             self.rows[key].commit(change);
         }
@@ -207,7 +209,7 @@ impl IndexWorld {
     /// # Panics
     ///
     /// If the script has an unknown operation.
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let mut parsed = Vec::new();
         for (client, operations) in script.split('|').enumerate() {
             for letter in operations.split(';') {
@@ -225,7 +227,10 @@ impl IndexWorld {
                 parsed.push(Line { client, kind, key });
             }
         }
-        IndexWorld { script: parsed, lacks }
+        IndexWorld {
+            script: parsed,
+            missing_guard,
+        }
     }
 
     /// The writes whose line satisfies the predicate.
@@ -298,7 +303,7 @@ impl IndexWorld {
         &self,
         state: &mut State,
         op: usize,
-        operation: Operation<Bytes, Less>,
+        operation: Operation<Bytes, MutantRules>,
         step: Step<Request<Bytes>, Outcome<Bytes>>,
     ) -> Call {
         match step {
@@ -309,7 +314,9 @@ impl IndexWorld {
             Step::Done(Outcome::Found(siblings)) => {
                 let Line { client, key, .. } = self.script[op];
                 let seen = siblings.values().iter().map(|value| 1 << value.dot.number).sum();
-                state.reads.insert((client, key), (siblings.token::<Less>(), seen));
+                state
+                    .reads
+                    .insert((client, key), (siblings.token::<MutantRules>(), seen));
             }
             Step::Wait | Step::Send { .. } | Step::Done(_) => {}
         }
@@ -383,7 +390,7 @@ impl Model for IndexWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        select_rules(self.lacks);
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
             Action::Deliver(op, node) => {

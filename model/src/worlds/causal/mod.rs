@@ -1,10 +1,12 @@
 //! One partition with up to two K2V items, with the replicas and coordinators of [`trellis_spec::causal`].
 //!
 //! A request can be lost, delayed beyond the end of its operation, or served with its response lost and then served
-//! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives later
-//! is equivalent to a coordinator that pauses. The two are separate steps in a sync, because the receiver keeps serving.
+//! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives
+//! later is equivalent to a coordinator that pauses. The two are separate steps in a sync, because the receiver keeps
+//! serving.
 //!
-//! All sizes and mutants share one instantiation of the protocol, because [`Less`] selects the missing guard at run time.
+//! All sizes and mutants share one instantiation of the protocol, because [`MutantRules`] selects the missing guard at
+//! run time.
 
 mod client;
 mod history;
@@ -30,7 +32,7 @@ use self::node::Node;
 use self::script::Line;
 pub use self::steps::Action;
 use super::exception::Exception;
-use super::rules::{Less, PARTITION, sound, without};
+use super::rules::{MutantRules, PARTITION, sound, without};
 use crate::search::check::{Report, Search, explore};
 
 /// The situation that must be reachable for a size to be meaningful.
@@ -69,7 +71,7 @@ pub struct Setup {
     pub only: Option<Guarantee>,
 }
 
-/// How far the layout transition is, as far as one party knows. Each stage is one view.
+/// The progress of the layout transition, as far as one party knows. Each stage is one view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     #[default]
@@ -83,7 +85,7 @@ enum Stage {
 pub struct CausalWorld {
     script: Vec<Line>,
     setup: Setup,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
     /// The exception that this world does not tolerate.
     expected: Option<Exception>,
     nodes: usize,
@@ -170,31 +172,31 @@ fn stages(layouts: &[Vec<usize>], nodes: usize) -> Vec<Knowledge> {
         knowledge.learn(second).expect("it follows the first layout");
         stages.push(knowledge.clone());
         let (lo, hi) = (version, version);
-        knowledge.hear(PARTITION, View { lo, hi });
+        knowledge.adopt_view(PARTITION, View { lo, hi });
         stages.push(knowledge);
     }
     stages
 }
 
 impl CausalWorld {
-    pub(crate) fn new(script: &'static str, setup: Setup, lacks: Option<Flaw>) -> Self {
-        select_rules(lacks);
+    pub(crate) fn new(script: &'static str, setup: Setup, missing_guard: Option<Flaw>) -> Self {
+        select_rules(missing_guard);
         let script = script::parse(script);
         let layouts: Vec<Vec<usize>> = setup.layouts.iter().map(|names| script::nodes(names)).collect();
         let nodes = layouts.iter().flatten().max().map_or(0, |last| last + 1);
         let knowledge = stages(&layouts, nodes);
-        let sets_of = |known: &Knowledge| known.replica_sets::<Less>(PARTITION, known.view(PARTITION));
+        let sets_of = |known: &Knowledge| known.replica_sets::<MutantRules>(PARTITION, known.view(PARTITION));
         let sets: Vec<ReplicaSets> = knowledge.iter().map(sets_of).collect();
         let mask = |sets: &ReplicaSets| sets.members().iter().map(|node| 1 << node.0).sum();
         let mut issuer = DotIssuer::new(Incarnation(1));
-        let dot = |line: &Line| line.kind.is_write().then(|| issuer.issue::<Less>());
+        let dot = |line: &Line| line.kind.is_write().then(|| issuer.issue::<MutantRules>());
         CausalWorld {
             dots: script.iter().map(dot).collect(),
             keys: script.iter().map(|line| line.key + 1).max().unwrap_or(1),
             members: sets.iter().map(mask).collect(),
             script,
             setup,
-            lacks,
+            missing_guard,
             expected: None,
             nodes,
             knowledge,
@@ -258,8 +260,8 @@ impl CausalWorld {
         state.calls.iter().all(|call| *call == Call::Succeeded) && state.stage as usize + 1 == self.knowledge.len()
     }
 
-    /// Whether swapping this replica with an earlier one leaves the state unchanged. Delivering a request to either then
-    /// leads to symmetric states, so only the earlier one is explored.
+    /// Whether swapping this replica with an earlier one leaves the state unchanged. Delivering a request to either
+    /// then leads to symmetric states, so only the earlier one is explored.
     fn has_earlier_twin(&self, state: &State, node: usize) -> bool {
         let late = |to: usize| (state.late.iter().filter(move |late| late.0 == to)).map(|late| (late.2, &late.3));
         let is_twin = |other: usize| {
@@ -275,8 +277,8 @@ impl CausalWorld {
 }
 
 /// Selects the rules for the current thread.
-fn select_rules(lacks: Option<Flaw>) {
-    lacks.map_or_else(sound, without).take_effect();
+fn select_rules(missing_guard: Option<Flaw>) {
+    missing_guard.map_or_else(sound, without).take_effect();
 }
 
 impl Model for CausalWorld {
@@ -284,7 +286,7 @@ impl Model for CausalWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        select_rules(self.lacks);
+        select_rules(self.missing_guard);
         vec![self.initial_state()]
     }
 
@@ -301,7 +303,7 @@ impl Model for CausalWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        select_rules(self.lacks);
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         self.apply(&mut next, action);
         (next != *last).then_some(next)
@@ -329,7 +331,7 @@ impl Model for CausalWorld {
 
 /// Searches a world.
 pub(crate) fn search(world: CausalWorld, by: Search) -> Report<String> {
-    select_rules(world.lacks);
+    select_rules(world.missing_guard);
     if let Search::Biased { seed, walks } = by {
         return walk::search(&world, seed, walks);
     }

@@ -11,7 +11,7 @@ use trellis_spec::layout::{Certificate, Health, LayoutVersion, Refusal, Sources}
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 
 use super::{Bytes, CausalWorld, Key, Stage, State, id};
-use crate::worlds::rules::{Less, PARTITION};
+use crate::worlds::rules::{MutantRules, PARTITION};
 
 type Rows = [ItemRows<Bytes>; 2];
 
@@ -57,7 +57,7 @@ impl Node {
 
     /// Serves a request without committing it.
     pub(super) fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
-        (self.replica).serve::<_, Less>(&key, &self.rows[key], Gate::Open, request)
+        (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], Gate::Open, request)
     }
 
     /// Returns a page with at most one item, which is omitted if it does not outdate the marker.
@@ -92,11 +92,11 @@ impl Node {
         if batch.is_empty() {
             return;
         }
-        if Less::lacks(Flaw::BatchNotDurable) {
+        if MutantRules::lacks(Flaw::BatchNotDurable) {
             self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
         }
-        self.replica.commit::<_, Less>(&batch);
-        if Less::lacks(Flaw::VectorCommittedAlone) {
+        self.replica.commit::<_, MutantRules>(&batch);
+        if MutantRules::lacks(Flaw::VectorCommittedAlone) {
             self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
         }
         for (key, change) in batch.items {
@@ -144,7 +144,7 @@ impl Node {
         page: &SourcePage<Key, Bytes>,
         own: &BTreeMap<Key, ItemRows<Bytes>>,
     ) -> SyncStep<Key> {
-        let (step, batch) = self.replica.on_page::<_, Less>(request, id(source), page, own);
+        let (step, batch) = self.replica.on_page::<_, MutantRules>(request, id(source), page, own);
         self.commit(batch);
         step
     }
@@ -158,28 +158,29 @@ impl Node {
 
 impl CausalWorld {
     /// Applies epoch fencing to a request. Returns the stage that the node adopts, or that it reports in its rejection.
-    pub(super) fn fence(&self, node: &Node, me: usize, asked: Stage) -> Result<Stage, Stage> {
+    pub(super) fn fence(&self, node: &Node, me: usize, requested: Stage) -> Result<Stage, Stage> {
         // A node that does not know the request's layout fetches it first.
-        let known = &self.knowledge[node.stage.max(asked.min(Stage::Transition)) as usize];
+        let known = &self.knowledge[node.stage.max(requested.min(Stage::Transition)) as usize];
         let stage_of = |view| {
             let mut stages = Stage::ALL.into_iter().zip(&self.knowledge);
             let found = stages.find(|(_, knowledge)| knowledge.view(PARTITION) == view);
             found.expect("every view belongs to a stage").0
         };
-        match known.admit::<Less>(id(me), PARTITION, self.knowledge[asked as usize].view(PARTITION)) {
+        match known.admit::<MutantRules>(id(me), PARTITION, self.knowledge[requested as usize].view(PARTITION)) {
             Ok(admitted) => Ok(stage_of(admitted.view())),
             Err(Refusal::Stale(view) | Refusal::NotOwner(view)) => Err(stage_of(view)),
             Err(refusal @ (Refusal::NeedLayout(_) | Refusal::Entering)) => unreachable!("{refusal:?}"),
         }
     }
 
-    pub(super) fn admit(&self, node: &mut Node, me: usize, asked: Stage) -> Result<(), Stage> {
-        self.fence(node, me, asked).map(|stage| node.advance_to(stage))
+    pub(super) fn admit(&self, node: &mut Node, me: usize, requested: Stage) -> Result<(), Stage> {
+        self.fence(node, me, requested).map(|stage| node.advance_to(stage))
     }
 
     pub(super) fn start_sync(&self, node: &mut Node, me: usize) {
         node.advance_to(Stage::Transition);
-        let sources = Sources::of::<Less>(&self.knowledge[node.stage as usize], id(me), PARTITION, Health::Whole);
+        let sources =
+            Sources::of::<MutantRules>(&self.knowledge[node.stage as usize], id(me), PARTITION, Health::Whole);
         node.start_sync(sources.pulled_sets().clone());
         node.is_entering = true;
     }
@@ -200,10 +201,11 @@ impl CausalWorld {
                 match omitted {
                     None => {}
                     Some(earlier) if earlier == node.rows[key] => own.clear(),
-                    // The item has changed since the request. A real node has kept its earlier rows without their content.
+                    // The item has changed since the request. A real node has kept its earlier rows without their
+                    // content.
                     Some(mut earlier) => {
                         earlier.values.values_mut().for_each(|row| *row = ValueRow::Present);
-                        page.rows.insert(key, earlier.export::<Less>());
+                        page.rows.insert(key, earlier.export::<MutantRules>());
                     }
                 }
                 node.join(request, source, &page, &own)
@@ -237,9 +239,9 @@ impl CausalWorld {
         pull: Pull<Key>,
         own: Option<ItemRows<Bytes>>,
     ) {
-        let asked = state.nodes[me].stage;
-        match self.fence(&state.nodes[from], from, asked) {
-            Ok(_) if Less::lacks(Flaw::PullDoesNotWedge) => {}
+        let requested = state.nodes[me].stage;
+        match self.fence(&state.nodes[from], from, requested) {
+            Ok(_) if MutantRules::lacks(Flaw::PullDoesNotWedge) => {}
             Ok(stage) => state.nodes[from].advance_to(stage),
             Err(stage) => return state.nodes[me].advance_to(stage),
         }
@@ -253,7 +255,11 @@ impl CausalWorld {
                 let key = start.unwrap_or(0);
                 let omitted = own.filter(|own| *own == source.rows[key]);
                 let page = SourcePage {
-                    rows: BTreeMap::from_iter(omitted.is_none().then(|| (key, source.rows[key].export::<Less>()))),
+                    rows: BTreeMap::from_iter(
+                        omitted
+                            .is_none()
+                            .then(|| (key, source.rows[key].export::<MutantRules>())),
+                    ),
                     bound: Some(key + 1).filter(|next| *next < self.keys),
                     generation: source.replica.generation(),
                 };
@@ -266,7 +272,8 @@ impl CausalWorld {
     fn may_retire(&self, state: &State, me: usize) -> bool {
         let synced = |node: NodeId| LayoutVersion(1 + u64::from(state.nodes[node.0 as usize].is_synced));
         let knowledge = self.knowledge.get(Stage::Transition as usize);
-        knowledge
-            .is_some_and(|known| Certificate::of::<Less>(known, id(me), PARTITION, LayoutVersion(2), synced).is_some())
+        knowledge.is_some_and(|known| {
+            Certificate::of::<MutantRules>(known, id(me), PARTITION, LayoutVersion(2), synced).is_some()
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! The notation for the operations of K2V clients.
 //!
-//! `|` separates concurrent clients, and `;` the consecutive operations of one client. An upper-case letter refers to the
-//! first item, and a lower-case letter to the second.
+//! `|` separates concurrent clients, and `;` the consecutive operations of one client. An upper-case letter refers to
+//! the first item, and a lower-case letter to the second.
 //!
 //! | Letter | Operation |
 //! |---|---|
@@ -13,8 +13,8 @@
 //! | `L` | Read the range of both items, one per page. |
 //! | `Q` | Poll that range with the marker of the client's last `L` or `Q`. |
 //!
-//! An operation with a suffix such as `@AB` runs before the search starts, and reaches only those replicas. Its requests
-//! to the others stay in flight.
+//! An operation with a suffix such as `@AB` runs before the search starts, and reaches only those replicas. Its
+//! requests to the others stay in flight.
 
 use super::Key;
 

@@ -156,10 +156,10 @@ impl CausalWorld {
         self.check(state, Guarantee::PollMissesNothing, !misses_write);
     }
 
-    /// Drops the delayed requests that would change nothing. Replicas only advance, so such a request never will, unless a
-    /// guard is missing or a row is lost.
+    /// Drops the delayed requests that would change nothing. Replicas only advance, so such a request never will,
+    /// unless a guard is missing or a row is lost.
     fn drop_obsolete(&self, state: &mut State) {
-        if self.lacks.is_some() || self.setup.loses_row {
+        if self.missing_guard.is_some() || self.setup.loses_row {
             return;
         }
         state.late.retain(|(to, stage, key, request)| {

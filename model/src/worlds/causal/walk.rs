@@ -1,16 +1,17 @@
 //! Random walks that run one actor at a time, in bursts.
 //!
-//! An actor is an operation, the sync of a node, or the network and the faults. Most defects need one actor to stall while
-//! others run to completion on a particular quorum, so a burst has a random length and one unreachable replica.
+//! An actor is an operation, the sync of a node, or the network and the faults. Most defects need one actor to stall
+//! while others run to completion on a particular quorum, so a burst has a random length and one unreachable replica.
 //!
-//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it first.
+//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
+//! first.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::client::Call;
 use super::{Action, CausalWorld, State, WITNESS};
-use crate::search::check::{Dice, Failure, Report};
+use crate::search::check::{Failure, Report, Rng};
 
 const BURSTS_MAX: usize = 40;
 const BURST_LENGTHS: [usize; 8] = [1, 1, 1, 2, 3, 12, 12, 12];
@@ -23,7 +24,7 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Str
     let (mut met, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
     for seed in (seed..).take(walks) {
         let mut state = initial.clone();
-        let path = walk(world, &mut Dice(seed), &mut state, &mut visited);
+        let path = walk(world, &mut Rng(seed), &mut state, &mut visited);
         (met, depth) = (met + path.len(), depth.max(path.len()));
         is_witnessed |= world.is_witness(&state);
         if let Some(guarantee) = state.violated {
@@ -44,7 +45,7 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Str
     }
 }
 
-fn walk(world: &CausalWorld, rng: &mut Dice, state: &mut State, visited: &mut HashSet<u64>) -> Vec<Action> {
+fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut HashSet<u64>) -> Vec<Action> {
     let (ops, mut path) = (world.script.len(), Vec::new());
     let background = ops + world.nodes;
     let actions_of = |state: &State, actor: usize| {
@@ -103,7 +104,7 @@ fn weight(action: Action, unreachable: usize) -> u64 {
     }
 }
 
-fn pick<T: Copy>(rng: &mut Dice, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
     let mut roll = rng.below(choices.iter().map(|choice| weight(*choice)).sum());
     for choice in choices {
         match roll.checked_sub(weight(*choice)) {

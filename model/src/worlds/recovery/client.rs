@@ -1,6 +1,6 @@
 //! The operations of clients and of the block collector. A step that returns `None` waits.
 
-use trellis_spec::gate::{Deletion, DeletionStep, Emptiness, Fate, Gate, Held, Swapped};
+use trellis_spec::gate::{Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, SwapOutcome};
 use trellis_spec::recovery::{Recovery, must_check_null_lock, must_search_versions};
 use trellis_spec::register::{Accepted, Content, OpId, Request};
 use trellis_spec::row::BucketState;
@@ -8,7 +8,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::RecoveryWorld;
 use super::state::{Kind, LOG, OBJECT, Rows, State, VERSION, Value, index, is_locked, live};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// A script has at most one deletion of the bucket.
 const DELETING: BucketState = BucketState::Deleting {
@@ -75,11 +75,11 @@ impl RecoveryWorld {
             (Operation::Item, _) => state.write_item(node)?,
             (Operation::Enable | Operation::Suspend | Operation::EnableLock, _) => state.configure(node, operation),
             (Operation::Collect | Operation::Drop, None) => {
-                recovery.allows_deletion::<Less>().then_some(())?;
+                recovery.allows_deletion::<MutantRules>().then_some(())?;
                 client.started = Some((recovery, state.writes));
                 false
             }
-            (_, Some((before, _))) if !before.proves_absence::<Less>(recovery) => true,
+            (_, Some((before, _))) if !before.proves_absence::<MutantRules>(recovery) => true,
             (Operation::Collect, Some((_, writes))) => state.collect(node, writes)?,
             (Operation::Drop, Some(_)) => state.delete_bucket(node, &mut client.deletion)?,
         };
@@ -94,7 +94,8 @@ impl RecoveryWorld {
 
 /// Each step returns whether its operation has finished.
 impl State {
-    /// The shards that accept a write; empty if a gate has rejected it, and the node has written the gates of its bucket.
+    /// The shards that accept a write; empty if a gate has rejected it, and the node has written the gates of its
+    /// bucket.
     fn admit(&mut self, node: usize) -> Option<Vec<usize>> {
         let (recovery, is_rolled_back) = (self.nodes[node].recovery, self.system.is_damaged(node));
         if recovery.is_pending() {
@@ -103,7 +104,7 @@ impl State {
         let shards = self.nodes[node].map.gates();
         let is_unfenced = shards.iter().any(|shard| self.shards[index(*shard)].is_damaged(node));
         recovery
-            .allows_write::<Less>(is_rolled_back && is_unfenced)
+            .allows_write::<MutantRules>(is_rolled_back && is_unfenced)
             .then_some(())?;
         let (route, carried) = (self.send_request(node)?, self.row().carried_gate());
         let mut is_rejected = false;
@@ -112,8 +113,8 @@ impl State {
             shard.adopt(carried);
             is_rejected |= shard.gate.gate.is_closed()
                 || match carried.gate.is_versioned() {
-                    true => shard.gate.refuses_versioned::<_, Less>(carried, &WRITE),
-                    false => shard.gate.gate.refuses_unversioned::<_, Less>(&WRITE),
+                    true => shard.gate.refuses_versioned::<_, MutantRules>(carried, &WRITE),
+                    false => shard.gate.gate.refuses_unversioned::<_, MutantRules>(&WRITE),
                 };
         }
         match is_rejected {
@@ -126,7 +127,7 @@ impl State {
     fn reopen_gates(&mut self, node: usize) -> Option<()> {
         let is_allowed = self.nodes[node]
             .recovery
-            .allows_write::<Less>(self.system.is_damaged(node));
+            .allows_write::<MutantRules>(self.system.is_damaged(node));
         (is_allowed && self.row().state == BucketState::Active).then_some(())?;
         self.read_row(node);
         self.write_gates(self.row().record.gate.gate);
@@ -149,7 +150,7 @@ impl State {
             return Some(false);
         }
         let replaces_lock = gate != Gate::Enabled && is_locked(&self.read(&route)[OBJECT]);
-        if replaces_lock && gate == Gate::Suspended && must_check_null_lock::<Less>(self.was_rolled_back) {
+        if replaces_lock && gate == Gate::Suspended && must_check_null_lock::<MutantRules>(self.was_rolled_back) {
             self.restore_object_lock(node);
             return Some(false);
         }
@@ -223,7 +224,7 @@ impl State {
         let rows = self.read(&route);
         for write in 1..=writes {
             let names = |row: usize| rows[row].is_some_and(|value| value.write == write);
-            let searches = must_search_versions::<Less>(write <= self.writes_at_force);
+            let searches = must_search_versions::<MutantRules>(write <= self.writes_at_force);
             let is_alive = names(OBJECT) || names(LOG) || (searches && names(VERSION));
             self.collected |= u16::from(!is_alive) << write;
         }
@@ -235,17 +236,17 @@ impl State {
         *deletion = match deletion.step() {
             DeletionStep::Claim => deletion.on_swapped(self.swap_state(node, DELETING)),
             DeletionStep::Done(_) => return Some(true),
-            DeletionStep::SetGate(gate) if gate.ballot != record.gate.ballot => deletion.on_gate(Held::Newer),
+            DeletionStep::SetGate(gate) if gate.ballot != record.gate.ballot => deletion.on_gate(GateOutcome::Newer),
             DeletionStep::SetGate(gate) => {
                 self.write_gates(match gate.gate.is_closed() {
                     true => record.gate.gate.combined(Gate::Closed),
                     false => record.gate.gate,
                 });
-                deletion.on_gate(Held::Set)
+                deletion.on_gate(GateOutcome::Set)
             }
             DeletionStep::List(ballot) => {
                 let route = self.send_request(node)?;
-                let counts = |shard: &usize| self.shards[*shard].now.gate.counts_for::<Less>(ballot);
+                let counts = |shard: &usize| self.shards[*shard].now.gate.counts_for::<MutantRules>(ballot);
                 route.iter().all(counts).then_some(())?;
                 let mut found: Rows = self.read(&route);
                 found[VERSION] = found[VERSION].filter(|_| record.gate.gate.is_versioned());
@@ -255,16 +256,20 @@ impl State {
                     None => Emptiness::Empty,
                 })
             }
-            DeletionStep::Decide(_) if self.row().state != DELETING => deletion.on_swapped(Swapped::Lost),
-            DeletionStep::Decide(Fate::Active) => deletion.on_swapped(self.swap_state(node, BucketState::Active)),
-            DeletionStep::Decide(Fate::Deleted) => deletion.on_swapped(self.swap_state(node, BucketState::Deleted)),
+            DeletionStep::Decide(_) if self.row().state != DELETING => deletion.on_swapped(SwapOutcome::Lost),
+            DeletionStep::Decide(DeletionDecision::Active) => {
+                deletion.on_swapped(self.swap_state(node, BucketState::Active))
+            }
+            DeletionStep::Decide(DeletionDecision::Deleted) => {
+                deletion.on_swapped(self.swap_state(node, BucketState::Deleted))
+            }
         };
         Some(false)
     }
 
-    fn swap_state(&mut self, node: usize, state: BucketState) -> Swapped {
+    fn swap_state(&mut self, node: usize, state: BucketState) -> SwapOutcome {
         self.system.now.state = state;
         self.write_record(node, self.row().record);
-        Swapped::Under(self.row().record.gate.ballot)
+        SwapOutcome::Under(self.row().record.gate.ballot)
     }
 }

@@ -11,7 +11,7 @@ use super::RecoveryWorld;
 use super::client::Operation;
 use super::pass::Pass;
 use super::state::{LOG, OBJECT, Partition, Rows, Shard, State, VERSION, default_map, index};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// The numbers of the partitions. The shards follow.
 const SYSTEM: usize = 0;
@@ -31,8 +31,8 @@ pub(super) struct Failure {
 }
 
 impl Partition<Shard> {
-    /// What a minority may hold. Each row can be stale or absent independently, but a replica stores the header of a request
-    /// before its row, so no row is newer than the fence and the gate.
+    /// What a minority may hold. Each row can be stale or absent independently, but a replica stores the header of a
+    /// request before its row, so no row is newer than the fence and the gate.
     fn survivors(&self) -> Vec<Shard> {
         let mut survivors = Vec::new();
         for (at, header) in self.history.iter().enumerate() {
@@ -129,12 +129,12 @@ impl State {
             let cached = node.recovery.forced;
             node.recovery.forced.0 += 1;
             node.pass = Pass::default();
-            if is_damaged(SYSTEM) && !node.recovery.trusts_cache::<Less>(cached) {
+            if is_damaged(SYSTEM) && !node.recovery.trusts_cache::<MutantRules>(cached) {
                 (node.map, node.has_items) = (default_map(), false);
             }
         }
         // A mover's progress shows that no row is missing from the destination.
-        if !Recovery::proves_absence::<Less>(before, self.nodes[0].recovery) {
+        if !Recovery::proves_absence::<MutantRules>(before, self.nodes[0].recovery) {
             self.mover = 0;
         }
         self.was_rolled_back |= is_damaged(SYSTEM);
@@ -155,7 +155,8 @@ impl State {
                 .is_some_and(|fence| fence.end == KeySpan::EMPTY.to || (is_proposed && fence.version < map.version()))
         };
         let kept = Vec::from_iter(self.owners.iter().copied().filter(|shard| !is_abandoned(*shard)));
-        // Without the owner's claim, a rebuild cannot tell that a damaged former owner has rows whose tombstones were purged.
+        // Without the owner's claim, a rebuild cannot detect that a damaged former owner has rows whose tombstones were
+        // purged.
         let is_claimed = fence(self.owners[0])
             .is_none_or(|fence| fence.stable != KeySpan::EMPTY && *fence.stable.from <= *self.key());
         let is_damaged = |shard: usize| self.shards[shard].damaged_for != 0;

@@ -1,14 +1,16 @@
-//! One bucket whose partitions are rolled back by a forced layout, and the [reconciliation](trellis_spec::recovery) that follows.
+//! One bucket whose partitions are rolled back by a forced layout, and the [reconciliation](trellis_spec::recovery)
+//! that follows.
 //!
-//! Each partition is a set of atomic registers, as claims C1 to C6 allow. A force leaves a partition intact, or replaces each
-//! of its rows with any earlier value, as the other sizes of C13 allow. The world follows one object key, which can be on either
-//! side of every boundary, and one K2V item. The shard map, the fences, the gates and the reconciliation are those of `spec`.
+//! Each partition is a set of atomic registers, as claims C1 to C6 allow. A force leaves a partition intact, or
+//! replaces each of its rows with any earlier value, as the other sizes of C13 allow. The world follows one object key,
+//! which can be on either side of every boundary, and one K2V item. The shard map, the fences, the gates and the
+//! reconciliation are those of `spec`.
 //!
-//! All nodes learn of a force at once. A request under the new view makes its replicas reject the old one, so the steps of a
-//! node that learns of the force later can be reordered to precede it.
+//! All nodes learn of a force at once. A request under the new view makes its replicas reject the old one, so the steps
+//! of a node that learns of the force later can be reordered to precede it.
 //!
-//! In a script, `;` separates the operations of one client, `|` separates clients, and the operations before a `:` run first.
-//! Clients take turns among the nodes. A force can occur between any two steps.
+//! In a script, `;` separates the operations of one client, `|` separates clients, and the operations before a `:` run
+//! first. Clients take turns among the nodes. A force can occur between any two steps.
 //!
 //! | Operation | Meaning |
 //! |---|---|
@@ -64,7 +66,7 @@ pub struct RecoveryWorld {
     /// The operations of each client. The first client runs before the search starts.
     clients: Vec<Vec<Operation>>,
     setup: Setup,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 /// One step. Clients, nodes, shards and keys are identified by their index.
@@ -127,16 +129,20 @@ impl fmt::Display for Setup {
 }
 
 impl RecoveryWorld {
-    pub(crate) fn new(script: &str, setup: Setup, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, setup: Setup, missing_guard: Option<Flaw>) -> Self {
         let (first, others) = script.split_once(':').unwrap_or(("", script));
         let client = |operations: &str| Vec::from_iter(operations.split_terminator(';').map(Operation::parse));
         let clients = [first].into_iter().chain(others.split('|')).map(client).collect();
-        RecoveryWorld { clients, setup, lacks }
+        RecoveryWorld {
+            clients,
+            setup,
+            missing_guard,
+        }
     }
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
     }
 
     fn has(&self, operation: Operation) -> bool {

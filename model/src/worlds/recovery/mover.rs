@@ -7,14 +7,14 @@ use trellis_spec::stamp::Stamp;
 
 use super::Action;
 use super::state::{BucketRow, KEYS, OBJECT, Partition, Rows, Shard, State, index, live};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 impl State {
     pub(super) fn background_actions(&self, keys: usize, actions: &mut Vec<Action>) {
         let moving = self.row().map.moving();
         let shards = moving.iter().flat_map(|moving| [moving.source, moving.destination]);
         actions.extend(shards.map(index).map(Action::Fence));
-        if !self.nodes[0].recovery.allows_deletion::<Less>() {
+        if !self.nodes[0].recovery.allows_deletion::<MutantRules>() {
             return;
         }
         for is_chosen in [true, false].into_iter().take(1 + usize::from(self.may_propose)) {
@@ -26,7 +26,7 @@ impl State {
                     is_chosen,
                 }));
             }
-            actions.extend((self.row().map.can_abandon::<Less>()).then_some(Action::Abandon { is_chosen }));
+            actions.extend((self.row().map.can_abandon::<MutantRules>()).then_some(Action::Abandon { is_chosen }));
         }
         actions.extend(moving.map(|_| Action::Mover));
         for shard in 0..self.shards.len() {
@@ -78,7 +78,9 @@ impl State {
 
     pub(super) fn changed_map(&self, change: Change) -> Option<ShardMap> {
         let row = self.row();
-        row.map.changed::<Less>(change, &row.state, row.carried_gate()).ok()
+        row.map
+            .changed::<MutantRules>(change, &row.state, row.carried_gate())
+            .ok()
     }
 
     /// Replaces the map in the bucket's row. Claim S1 covers movers that continue under the previous map.
@@ -91,7 +93,7 @@ impl State {
         let map = self.row().map.clone();
         let moving = map.moving()?;
         let (source, destination) = (index(moving.source), index(moving.destination));
-        match moving.stage.steps::<Less>().get(self.mover) {
+        match moving.stage.steps::<MutantRules>().get(self.mover) {
             Some(MoverStep::FenceDestination) => self.send_header(&map, destination)?,
             Some(MoverStep::FenceSource) => self.send_header(&map, source)?,
             Some(MoverStep::Precopy | MoverStep::Transfer) => {
@@ -100,8 +102,9 @@ impl State {
                     self.send_header(&map, destination)?;
                     self.shards[destination].now.rows = self.read(&[source, destination]);
                 }
-                // A merge brings the rows of another object, so that a rebuild also replaces the shard that owns this one.
-                if map.route::<Less>(self.key()).shard == moving.destination {
+                // A merge brings the rows of another object, so that a rebuild also replaces the shard that owns this
+                // one.
+                if map.route::<MutantRules>(self.key()).shard == moving.destination {
                     self.send_header(&map, destination)?;
                     self.shards[destination].now.other_key = KEYS.iter().position(|key| **key == *moving.keys.from);
                 }
@@ -123,7 +126,7 @@ impl State {
 
     fn has_departed_rows(&self, shard: usize) -> bool {
         let shard = &self.shards[shard].now;
-        let departed = shard.fence.as_ref().and_then(|fence| fence.departed::<Less>());
+        let departed = shard.fence.as_ref().and_then(|fence| fence.departed::<MutantRules>());
         shard.rows != Rows::default() && departed.is_some_and(|keys| keys.contains(self.key()))
     }
 
@@ -136,7 +139,8 @@ impl State {
     fn may_purge(&self, shard: usize) -> bool {
         let Shard { fence, rows, .. } = &self.shards[shard].now;
         let is_tombstone = rows[OBJECT] != live(rows[OBJECT]);
-        is_tombstone && (fence.as_ref()).is_none_or(|fence| fence.allows_purge::<Less>(fence.version, self.key()))
+        is_tombstone
+            && (fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(fence.version, self.key()))
     }
 
     /// Every replica has reported the tombstone, so none can return to an earlier value.

@@ -10,12 +10,13 @@ use trellis_spec::stamp::Stamp;
 
 use super::rebuild::Rebuild;
 use super::state::{LOG, OBJECT, State, VERSION, index, is_locked};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// The next step. A step that fails starts the reconciliation again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Pass {
-    /// Reads the fence and the gate of the next shard. After the last shard, it reads the item and replaces the bucket's row.
+    /// Reads the fence and the gate of the next shard. After the last shard, it reads the item and replaces the
+    /// bucket's row.
     Surveying(Vec<(Option<Arc<Fence>>, GateState)>),
     /// Takes the next step of a rebuild. The last one replaces the bucket's row.
     Rebuilding(Box<Rebuild>),
@@ -31,7 +32,7 @@ impl Default for Pass {
 
 impl Pass {
     pub(super) fn fencing(map: Arc<ShardMap>, newest: &[Fence]) -> Self {
-        let shards = fences_to_restore::<Less>(&map, newest);
+        let shards = fences_to_restore::<MutantRules>(&map, newest);
         Pass::Fencing(map, shards.into_iter().map(index).collect())
     }
 }
@@ -79,10 +80,10 @@ impl State {
             survivors.gates.push(items.gate);
             survivors.has_items = items.rows[OBJECT].is_some() || items.gate != GateState::default();
         }
-        let record = row.record.reconciled::<Less>(&survivors);
+        let record = row.record.reconciled::<MutantRules>(&survivors);
         let rival = row.map.rival_merge().filter(|_| self.system.is_damaged(node));
         let has_rival_rows = rival.is_some_and(|(shard, keys)| self.lowest_key(shard, &keys).is_some());
-        if let Some(frozen) = row.map.frozen::<Less>(&fences, has_rival_rows) {
+        if let Some(frozen) = row.map.frozen::<MutantRules>(&fences, has_rival_rows) {
             let record = record.unwrap_or(row.record);
             return Pass::Rebuilding(Box::new(Rebuild::new(row, record, frozen)));
         }
@@ -133,7 +134,7 @@ impl State {
             has_locks: true,
             ..Survivors::default()
         };
-        let record = self.row().record.reconciled::<Less>(&survivors);
+        let record = self.row().record.reconciled::<MutantRules>(&survivors);
         if let Some(record) = record.filter(|_| self.row().state != BucketState::Deleted) {
             self.system.now.state = BucketState::Active;
             self.write_record(node, record);

@@ -9,7 +9,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::pass::Pass;
 use super::state::{BucketRow, KEYS, Rows, State, Value, index};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// The progress of one node. Each step freezes a shard, runs a merge, or replaces the bucket's row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -87,7 +87,10 @@ impl State {
             now_ms: 0,
         };
         let new_shard = |era, keys: &KeySpan| self.created_shard((era, keys.clone()));
-        let mut rebuilt = rebuild.row.map.rebuilt::<Less>(&rebuild.frozen, context, new_shard);
+        let mut rebuilt = rebuild
+            .row
+            .map
+            .rebuilt::<MutantRules>(&rebuild.frozen, context, new_shard);
         rebuilt.merges.retain(|merge| merge.keys.contains(self.key()));
         rebuilt
     }
@@ -104,7 +107,7 @@ impl State {
     fn merge(&mut self, map: &ShardMap, merge: &Merge) -> Option<()> {
         let header = |fence: &Fence| Header {
             fence: fence.clone(),
-            ..map.header::<Less>(fence.shard)
+            ..map.header::<MutantRules>(fence.shard)
         };
         self.deliver(header(&merge.source))?;
         let is_copied = |value: &Value| ballot(value.write) > merge.cutoff;

@@ -12,7 +12,7 @@ use super::RecoveryWorld;
 use super::client::Client;
 use super::force::Failure;
 use super::pass::Pass;
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// The possible object keys, which are also the keys at which a move can start.
 pub(super) const KEYS: [&[u8]; 3] = [b"", b"b", b"c"];
@@ -163,7 +163,7 @@ impl<T: Clone + PartialEq> Partition<T> {
 
 impl Shard {
     pub(super) fn adopt(&mut self, gate: GateState) {
-        self.gate = self.gate.adopted::<Less>(gate).unwrap_or(self.gate);
+        self.gate = self.gate.adopted::<MutantRules>(gate).unwrap_or(self.gate);
     }
 }
 
@@ -277,13 +277,13 @@ impl State {
 
     /// The shards that serve the key according to a map.
     pub(super) fn route(&self, map: &ShardMap) -> Vec<usize> {
-        let route = map.route::<Less>(self.key());
+        let route = map.route::<MutantRules>(self.key());
         [route.shard].into_iter().chain(route.joint).map(index).collect()
     }
 
     pub(super) fn accepts(&self, map: &ShardMap, shard: usize) -> bool {
         let stored = self.shards[shard].now.fence.as_ref();
-        !stored.is_some_and(|stored| stored.rejects::<Less>(map.fence(stored.shard).version))
+        !stored.is_some_and(|stored| stored.rejects::<MutantRules>(map.fence(stored.shard).version))
     }
 
     /// Delivers a request's header to a shard; `None` if the shard rejects the request.
@@ -291,25 +291,25 @@ impl State {
         self.accepts(map, shard).then_some(())?;
         match map.version() {
             0 => Some(()),
-            _ => self.deliver(map.header::<Less>(self.id(shard))),
+            _ => self.deliver(map.header::<MutantRules>(self.id(shard))),
         }
     }
 
     /// The same for any header.
     pub(super) fn deliver(&mut self, header: Header) -> Option<()> {
         let shard = &mut self.shards[index(header.fence.shard)].now;
-        if (shard.fence.as_ref()).is_some_and(|stored| stored.rejects::<Less>(header.fence.version)) {
+        if (shard.fence.as_ref()).is_some_and(|stored| stored.rejects::<MutantRules>(header.fence.version)) {
             return None;
         }
         shard.adopt(header.gate);
-        if header.fence.replaces::<Less>(shard.fence.as_deref()) {
+        if header.fence.replaces::<MutantRules>(shard.fence.as_deref()) {
             shard.fence = Some(Arc::new(header.fence));
         }
         Some(())
     }
 
-    /// Routes a request with the node's cached map, and returns the shards that serve it; `None` if they reject it even after
-    /// the node has read the bucket's row.
+    /// Routes a request with the node's cached map, and returns the shards that serve it; `None` if they reject it even
+    /// after the node has read the bucket's row.
     pub(super) fn send_request(&mut self, node: usize) -> Option<Vec<usize>> {
         let cached = &self.nodes[node].map;
         if !self.route(cached).into_iter().all(|shard| self.accepts(cached, shard)) {

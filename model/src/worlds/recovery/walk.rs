@@ -1,6 +1,8 @@
-//! Random walks, in each of which the kinds of steps have different weights, so that some work stalls while the rest completes.
+//! Random walks, in each of which the kinds of steps have different weights, so that some work stalls while the rest
+//! completes.
 //!
-//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it first.
+//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
+//! first.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,7 +10,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use stateright::Model;
 
 use super::{Action, PROPERTY, RecoveryWorld, State};
-use crate::search::check::{Dice, Failure, Report};
+use crate::search::check::{Failure, Report, Rng};
 
 const STEPS_MAX: usize = 300;
 /// The weights of the clients, of the background work, and of each node's reconciliation.
@@ -19,7 +21,7 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<S
     let (initial, mut unseen) = (world.init_states(), world.witnesses());
     let (mut ends, mut met, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
     for seed in (seed..).take(walks) {
-        let rng = &mut Dice(seed);
+        let rng = &mut Rng(seed);
         let start = &initial[rng.below(initial.len() as u64) as usize];
         let weights = [(); 5].map(|()| WEIGHTS[rng.below(WEIGHTS.len() as u64) as usize]);
         let (mut state, mut path) = (start.clone(), Vec::new());
@@ -54,7 +56,7 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<S
 }
 
 /// Takes a random step; `None` if none is possible.
-fn step(world: &RecoveryWorld, state: &State, weights: &[u64; 5], rng: &mut Dice) -> Option<(Action, State)> {
+fn step(world: &RecoveryWorld, state: &State, weights: &[u64; 5], rng: &mut Rng) -> Option<(Action, State)> {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
     let choices = actions.len() as u64;

@@ -1,74 +1,75 @@
-//! The choices of a configuration.
+//! The options of a row world.
 
-/// In which order the clocks of coordinators stand.
+/// The order of the coordinators' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clocks {
-    /// As the operations are written: a later one has a later clock.
+    /// The order of the script: a later operation has a later clock.
     InOrder,
-    /// In every order.
+    /// Every possible order.
     AnyOrder,
 }
 
-/// Which stamp an attempt gets that tries again.
+/// The stamp that an attempt gets when it retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restamp {
-    /// Just above what it met, at once.
+    /// Immediately, a stamp just above the highest that it has seen.
     Close,
-    /// Just above what it met, or above every stamp in the world, at any later moment.
+    /// At any later time, either that stamp or one above every stamp in the world.
     CloseOrFar,
 }
 
-/// Are handling a request and hearing the answer one action?
+/// Whether serving a request and receiving the reply are one action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fusion {
-    /// Yes.
+    /// They are one action.
     Fused,
-    /// No.
+    /// They are separate actions.
     Apart,
 }
 
-/// May a request whose answer was lost be sent again?
+/// Whether a request can be resent after its reply was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resend {
-    /// No.
+    /// Each request is served at most once.
     Never,
-    /// Yes.
+    /// A request can be served again.
     Allowed,
 }
 
-/// What may go wrong with messages.
+/// The faults that affect messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Faults {
-    /// They are late, also when nobody waits for them any more, or never arrive.
+    /// Messages can be lost, or delayed even beyond the end of their round.
     All,
-    /// Nobody ceases to wait, and no answer is lost: a small part of all schedules, for deep mutants.
+    /// No coordinator times out, and no reply is lost. This small subset of schedules is for mutants that need long
+    /// paths.
     Delays,
 }
 
-/// When a replica's changes are durable.
+/// When a replica's changes become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disks {
-    /// At once.
+    /// Immediately.
     Immediate,
-    /// With the next flush; replicas crash so often and lose what was not flushed. Answers wait for the flush.
+    /// At the next flush. Replies wait for the flush, and a crash loses all unflushed changes.
     Grouped {
-        /// How often a replica may crash.
+        /// The maximum number of replica crashes.
         crashes: u8,
     },
-    /// The same, but the answer to a read does not wait.
+    /// As `Grouped`, but the reply to a read does not wait for the flush.
     Dirty {
-        /// How often a replica may crash.
+        /// The maximum number of replica crashes.
         crashes: u8,
     },
-    /// The same, but the answer to a pull does not wait.
+    /// As `Grouped`, but the reply to a pull does not wait for the flush.
     DirtyPull {
-        /// How often a replica may crash.
+        /// The maximum number of replica crashes.
         crashes: u8,
     },
 }
 
 impl Disks {
-    /// How often a replica may crash; nothing: every change is durable at once.
+    /// The maximum number of replica crashes; `None` if every change is durable immediately.
     pub fn crashes(self) -> Option<u8> {
         match self {
             Disks::Immediate => None,
@@ -77,113 +78,113 @@ impl Disks {
     }
 }
 
-/// Do replicas repair each other's rows?
+/// Whether and how replicas repair each other's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entropy {
-    /// No.
+pub enum AntiEntropy {
+    /// There is no repair.
     Off,
-    /// By writing back what they hold, with the guard of every write-back.
+    /// A replica sends its value as a write-back, which respects promises.
     Guarded,
-    /// By joining rows, no matter what was promised.
+    /// The newer value replaces the older one, regardless of promises.
     Raw,
 }
 
-/// Is a stamp used again after a coordinator crashed?
+/// Whether a stamp can be reused after a coordinator crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stamps {
-    /// Never.
+    /// Every stamp is used once.
     Unique,
     /// The next operation of the same client gets the same stamps.
     Reused,
 }
 
-/// What histories are measured against.
+/// The criterion by which histories are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Witness {
     /// The exact specification of [`crate::search::history`].
     History,
-    /// Stamps: what starts after a write was answered is about no older version.
+    /// By stamps: a read that starts after a write was acknowledged returns no older version.
     AfterWrites,
-    /// Stamps: what starts after a read was answered is about no older version.
+    /// By stamps: a read that starts after another read has returned returns no older version.
     AfterReads,
 }
 
-/// May clients give up on operations?
+/// Whether operations can reach their deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadlines {
-    /// Only where the client does something else afterwards.
+    /// Only if the client has another operation to run afterwards.
     BeforeNext,
     /// Never.
     Never,
 }
 
-/// Who hears of a new layout by itself.
+/// Which nodes learn of a new layout spontaneously.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Learning {
-    /// Its replicas; the others hear of it with requests and pulls.
+    /// Only its replicas. The others learn of it from requests and pulls.
     NewOwners,
-    /// Everybody.
+    /// Every node.
     Anyone,
 }
 
-/// How many nodes settle rows at a time.
+/// How many syncing nodes can settle rows concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlers {
-    /// One after the other, and their messages are not late: a part of all schedules.
+    /// One, and its messages never outlive their round. This is a subset of all schedules.
     OneAtATime,
-    /// Any number, with late messages.
+    /// Any number, with delayed messages.
     Any,
 }
 
-/// From when the rows are that a source tells of to a puller.
+/// When the source of a pull reads the rows that it sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Snapshots {
-    /// From after it adopted the puller's view.
+    /// After it has adopted the puller's view.
     AfterFence,
-    /// From any moment before.
+    /// At any earlier time.
     BeforeFence,
-    /// The rows that it sends are, but their digest is from any moment before: changes wait in a queue until they are
-    /// summed up.
+    /// As `AfterFence`, but the digest can be from any earlier time, because changes are queued before they are added
+    /// to it.
     TreesLag,
 }
 
-/// Does a sync find out what it need not pull?
+/// Whether a sync compares digests to avoid pulling rows that it already has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparing {
-    /// No: it pulls everything.
+    /// The sync pulls all rows.
     Never,
-    /// It compares first, and pulls what is left.
+    /// The sync compares digests first, and pulls only the rows that differ.
     First,
 }
 
-/// Are tombstones forgotten?
+/// Whether tombstones are purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Collection {
     /// Never.
     Off,
-    /// At any moment at which the rule allows it.
+    /// At any time at which the protocol allows it.
     On,
-    /// So are those of other rows of the partition, which raise its floors.
+    /// As `On`, and tombstones of other rows in the partition are purged too, which raises the purge watermarks.
     OthersToo,
 }
 
-/// What a node finds of its former rows when it enters a partition again.
+/// What happens to a node's former rows when it enters a partition again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entrance {
-    /// Nothing.
+    /// They are deleted.
     Wiped,
-    /// All of them.
+    /// They are kept.
     KeepsRows,
 }
 
-/// May a disk lose what it held?
+/// Whether a disk can lose data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskLoss {
-    /// No.
+    /// No disk loses data.
     Never,
-    /// One does, and its node goes on under the same identity as if nothing had happened.
+    /// One disk loses all rows, and its node continues under the same identity without noticing.
     Unnoticed,
-    /// One does, and its node answers nothing before it has synced, which is not enough.
+    /// One disk loses all rows, and its node serves no request until it has synced. This is not enough for safety.
     Noticed,
     /// The first row becomes corrupt on one disk, and its node notices.
     CorruptRow,

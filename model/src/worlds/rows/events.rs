@@ -1,12 +1,12 @@
-//! Steps as messages between parties, and notes at them, for diagrams.
+//! The steps of a row world as the messages and notes of a sequence diagram.
 
-use super::show::{moved, show_answer, show_late, told};
+use super::show::{show_answer, show_late, show_layout_changes, show_response};
 use super::{Action, Fusion, Slot, State, Verdict, World};
-use crate::story::told::{Event, Line, Names, Over, Party, Table};
-use crate::story::walk::Told;
+use crate::story::elements::{Event, Line, Names, NoteScope, Party, Table};
+use crate::story::walk::Replayable;
 
 impl World {
-    /// All who take part, and what they are called.
+    /// The participants of a diagram, with their labels.
     pub fn parties(&self, first: &State) -> Vec<(Party, String)> {
         let clients = (0..).map(Party::Client).zip(self.script.clients());
         let mut parties: Vec<(Party, String)> = clients.collect();
@@ -14,7 +14,7 @@ impl World {
         let names = Names::plain(self.replicas);
         for (index, column) in first.columns.iter().enumerate() {
             let name = names.of(index as u8);
-            let sync = (0..first.ops.len()).find(|op| self.home(*op) == Some(index));
+            let sync = (0..first.ops.len()).find(|op| self.sync_column(*op) == Some(index));
             let sync = sync.map_or_else(String::new, |op| format!(" (#{op} sync)"));
             let dead = if column.dead { " (dead)" } else { "" };
             parties.push((Party::Node(name), format!("replica {name}{sync}{dead}")));
@@ -22,26 +22,26 @@ impl World {
         parties
     }
 
-    /// What is seen of a step.
+    /// The messages and notes that show a step.
     pub fn events(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
         let mut events = self.messages(last, action, names);
         let mut next = last.clone();
         self.apply(&mut next, action);
         for (index, (before, after)) in last.columns.iter().zip(&next.columns).enumerate() {
             let name = names.of(index as u8);
-            let changes = moved(name, before.seat, after.seat).into_iter();
-            events.extend(changes.map(|text| Event::Note(Over::One(Party::Node(name)), text)));
+            let changes = show_layout_changes(name, before.seat, after.seat).into_iter();
+            events.extend(changes.map(|text| Event::Note(NoteScope::One(Party::Node(name)), text)));
         }
         for (op, (before, after)) in last.ops.iter().zip(&next.ops).enumerate() {
-            let told = told(op, before, after);
-            events.extend(told.map(|text| Event::Note(Over::One(self.party(op, names)), text)));
+            let response = show_response(op, before, after);
+            events.extend(response.map(|text| Event::Note(NoteScope::One(self.party(op, names)), text)));
         }
         events
     }
 
-    /// Who carries an operation out.
+    /// The participant that runs an operation.
     fn party(&self, op: usize, names: &Names) -> Party {
-        match self.home(op) {
+        match self.sync_column(op) {
             Some(column) => Party::Node(names.of(column as u8)),
             None => Party::Client(self.script.deeds[op].client),
         }
@@ -50,11 +50,11 @@ impl World {
     fn messages(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
         let node = |column: u8| Party::Node(names.of(column));
         let message = |from, to, line, text| Event::Message { from, to, line, text };
-        let asks = |op: u8, column| {
+        let request = |op: u8, column| {
             let from = self.party(op.into(), names);
-            message(from, node(column), Line::Request, self.asked(last, op))
+            message(from, node(column), Line::Request, self.describe_request(last, op))
         };
-        let answers = |op: u8, column, line, text: String| {
+        let reply = |op: u8, column, line, text: String| {
             message(
                 node(column),
                 self.party(op.into(), names),
@@ -62,19 +62,19 @@ impl World {
                 format!("to #{op}: {text}"),
             )
         };
-        let note = |over| vec![Event::Note(over, self.happening(last, action, names))];
+        let note = |over| vec![Event::Note(over, self.describe_action(last, action, names))];
         match action {
             Action::Deliver { op, column } => {
-                let answer = self.answer(last, op, column);
-                vec![asks(op, column), answers(op, column, Line::Answer, answer)]
+                let response = self.describe_reply(last, op, column);
+                vec![request(op, column), reply(op, column, Line::Answer, response)]
             }
-            Action::Serve { op, column } if self.fusion == Fusion::Apart => vec![asks(op, column)],
+            Action::Serve { op, column } if self.fusion == Fusion::Apart => vec![request(op, column)],
             Action::Serve { op, column } => {
-                let answer = self.answer(last, op, column);
-                vec![asks(op, column), answers(op, column, Line::LostAnswer, answer)]
+                let response = self.describe_reply(last, op, column);
+                vec![request(op, column), reply(op, column, Line::LostAnswer, response)]
             }
             Action::Hear { op, column } => match &last.columns[usize::from(column)].slots[usize::from(op)] {
-                Slot::Replying(answer) => vec![answers(op, column, Line::Answer, show_answer(answer))],
+                Slot::Replying(response) => vec![reply(op, column, Line::Answer, show_answer(response))],
                 Slot::Open | Slot::Served | Slot::Answered(_) => Vec::new(),
             },
             Action::Late { column, index } => {
@@ -89,21 +89,21 @@ impl World {
             | Action::Restamp { op, .. }
             | Action::GoOn { op }
             | Action::GiveUp { op }
-            | Action::Inform { op, .. } => note(Over::One(self.party(op.into(), names))),
+            | Action::Inform { op, .. } => note(NoteScope::One(self.party(op.into(), names))),
             Action::Flush { column } | Action::Crash { column } | Action::Learn { column } => {
-                note(Over::One(node(column)))
+                note(NoteScope::One(node(column)))
             }
-            Action::Retire { column, .. } | Action::Drop { column } => note(Over::One(node(column))),
-            Action::Snapshot { column } | Action::LoseDisk { column } => note(Over::One(node(column))),
+            Action::Retire { column, .. } | Action::Drop { column } => note(NoteScope::One(node(column))),
+            Action::Snapshot { column } | Action::LoseDisk { column } => note(NoteScope::One(node(column))),
             Action::Report { column, .. } | Action::Forget { column, .. } | Action::ForgetOther { column } => {
-                note(Over::One(node(column)))
+                note(NoteScope::One(node(column)))
             }
-            Action::Decide => note(Over::All),
+            Action::Decide => note(NoteScope::All),
         }
     }
 }
 
-impl Told for World {
+impl Replayable for World {
     type Verdict = Verdict;
 
     fn names(&self) -> Names {

@@ -1,30 +1,34 @@
-//! Worlds: replicas, coordinators, clients and faults around the rules of the specification.
+//! The main world: clients, coordinators, replicas and faults around the register, listing and layout protocols.
 //!
-//! A world is a [`stateright::Model`] over the running code: a replica answers with `serve_row`, a coordinator is one of
-//! the attempts. Nothing of the protocol is written again here. Four reductions keep the state spaces small:
+//! A world is a [`stateright::Model`] over the code that nodes run: a replica calls `serve_row`, and a coordinator is
+//! one of the attempts of `spec`. No part of the protocol is reimplemented here. A *column* is the state of one
+//! replica, together with the messages between it and the coordinators. A *floor* is a purge watermark.
 //!
-//! - *Fusion.* A replica handles a request and its coordinator hears the answer in one action. Hearing touches the
-//!   coordinator alone, so it may be moved to the moment of the answer; what its client does later is only more
-//!   constrained by it. "Handled, answer lost" and "handled late, nobody listens" stay actions. [`Fusion::Apart`] does
-//!   without, for comparison.
-//! - *Late starts.* An operation begins with its first message handled, and a client is answered at the first moment
-//!   possible: both give the strictest order in real time.
-//! - *Purge.* A message that would be refused now is refused forever, for promises and ballots only rise; it is
-//!   dropped. A message never delivered is a message lost.
-//! - *Symmetry.* Replicas are alike: their columns are kept sorted. An attempt knows replicas only by the answers of its
-//!   current round, which are kept in the columns and told to it again. Not where one replica is asked alone.
+//! Four reductions keep the state spaces small:
+//!
+//! - *Fusion.* A replica serves a request and the coordinator receives the reply in one action. Receiving a reply
+//!   changes only the coordinator, so it can be moved back to the moment when the reply was sent; this only adds
+//!   constraints on the client's later operations. Losing a reply, and serving a request after its round has ended,
+//!   remain separate actions. [`Fusion::Apart`] disables this reduction, as a cross-check.
+//! - *Late starts.* An operation starts when its first request is served, and its client gets the response as early as
+//!   possible. Both choices give the strictest real-time order.
+//! - *Obsolete messages.* Promises and ballots only rise, so a request that would be rejected now will always be
+//!   rejected, and is dropped. A message that is never delivered counts as lost.
+//! - *Symmetry.* Replicas are interchangeable, so their columns are kept sorted. An attempt distinguishes replicas only
+//!   by the replies of its current round, which are stored in the columns and replayed to it. This reduction does not
+//!   apply if a request can address a single replica.
 
+pub(crate) mod block_replay;
 mod config;
 mod events;
 mod exception;
-pub(crate) mod of_block;
-mod plot;
+mod replay;
 pub mod search;
 pub(crate) mod show;
 mod state;
 mod steps;
+mod summary;
 mod table;
-mod words;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,105 +40,114 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::WriteMode;
 
 pub use config::{
-    Clocks, Collection, Comparing, Deadlines, DiskLoss, Disks, Entrance, Entropy, Faults, Fusion, Learning, Resend,
+    AntiEntropy, Clocks, Collection, Comparing, Deadlines, DiskLoss, Disks, Entrance, Faults, Fusion, Learning, Resend,
     Restamp, Settlers, Snapshots, Stamps, Witness,
 };
-pub use plot::{Beat, Cue, Heard, Plot};
-pub(crate) use plot::{PlotError, number};
-pub use state::{Column, Disk, Ghost, Op, Progress, Seat, Slot, State, Verdict};
+pub use replay::{ReplayAction, ReplayPlan, ReplayStep, ReplyDelivery};
+pub(crate) use replay::{ReplayPlanError, number};
+pub use state::{Column, Disk, Ghost, LayoutState, Op, Progress, Slot, State, Verdict};
 pub use steps::act::Action;
 pub use steps::force::Force;
 pub(crate) use steps::layouts::knowledge as layout_knowledge;
 pub use steps::layouts::oldest_needed;
 pub use steps::stride::{Stride, digest};
-pub use words::{Ask, Asked, Held, Said};
+pub use summary::{ReplySummary, RequestKind, RequestSummary, RowContent};
 
 use super::exception::Exception;
 use super::rules::{PARTITION, Protocol, sound};
 use crate::operations::listing::Suspects;
 use crate::operations::script::Script;
 use crate::operations::value::{Body, OpIndex};
+#[doc(hidden)]
+pub use crate::story::elements::NoteScope as Over;
+pub use crate::story::elements::{Event, Line, Names, NoteScope, Party, Table};
 use crate::story::svg::picture;
-pub use crate::story::told::{Event, Line, Names, Over, Party, Table};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AntiEntropy as Entropy, LayoutState as Seat, ReplayAction as Cue, ReplayPlan as Plot, ReplayStep as Beat,
+    ReplyDelivery as Heard, ReplySummary as Said, RequestKind as Ask, RequestSummary as Asked, RowContent as Held,
+};
 
 /// One configuration of a model.
 #[derive(Clone)]
 pub struct World {
     /// The rules.
     pub protocol: Arc<dyn Protocol>,
-    /// What clients do.
+    /// The operations of the clients.
     pub script: Script,
-    /// What has happened already: where a mutant shows itself only after many steps, most of which are known.
+    /// Steps that run before the search starts, for mutants that fail only after many steps, most of which are known.
     pub prelude: &'static [Action],
-    /// How many replicas there are.
+    /// The number of replicas.
     pub replicas: u8,
-    /// Those that never answer.
+    /// The replicas that never reply.
     pub dead: Vec<u8>,
-    /// So many members of the cluster store nothing and answer nobody.
+    /// The number of cluster members that store nothing and never reply.
     pub gateways: u8,
     /// The replicas of each layout.
     pub layouts: Vec<Vec<u8>>,
-    /// So many of them are decided from the beginning.
+    /// The number of layouts that are already decided in the initial state.
     pub decided: u8,
-    /// One of them is forced.
+    /// The forced layout, if any.
     pub force: Option<Force>,
-    /// Who hears of a layout by itself.
+    /// Which nodes learn of a layout spontaneously.
     pub learning: Learning,
-    /// How many syncs settle rows at a time.
+    /// How many syncs can settle rows concurrently.
     pub settlers: Settlers,
-    /// From when pulled rows are.
+    /// When the source of a pull reads its rows.
     pub snapshots: Snapshots,
-    /// What syncs begin with.
+    /// Whether syncs compare digests first.
     pub comparing: Comparing,
-    /// Lost disks.
+    /// Whether a disk can lose data.
     pub disk_loss: DiskLoss,
-    /// Forgotten tombstones.
+    /// Whether tombstones are purged.
     pub collection: Collection,
-    /// Rows of a former time.
+    /// Whether a node keeps its former rows when it enters the partition again.
     pub entrance: Entrance,
-    /// Do pulls tell of gates?
+    /// Whether pulls include the gate's row.
     pub gates_are_pulled: bool,
-    /// Does a sync hear that a bucket is gone?
+    /// Whether a sync can learn that the bucket was deleted.
     pub fates_are_known: bool,
-    /// What unconditional writes do when they meet something newer.
+    /// How unconditional writes handle a newer stamp.
     pub mode: WriteMode,
-    /// How often an operation may get another stamp.
+    /// The number of times that an operation can retry with a new stamp.
     pub retries: u8,
-    /// After so many rounds an operation gives up. Reads may begin again without a stamp.
+    /// The maximum number of rounds of an operation. It is needed because reads can restart without a stamp.
     pub rounds: u32,
     /// The order of clocks.
     pub clocks: Clocks,
     /// The stamps of retries.
     pub restamp: Restamp,
-    /// Actions apart or fused.
+    /// Whether serving a request and receiving the reply are one action.
     pub fusion: Fusion,
-    /// What goes wrong with messages.
+    /// The faults that affect messages.
     pub faults: Faults,
-    /// Repeated requests.
+    /// Whether requests can be resent.
     pub resend: Resend,
-    /// When changes are durable.
+    /// When changes become durable.
     pub disks: Disks,
     /// Repair between replicas.
-    pub entropy: Entropy,
-    /// Are stamps unique?
+    pub entropy: AntiEntropy,
+    /// Whether stamps are unique.
     pub stamps: Stamps,
-    /// What is checked.
+    /// The criterion by which histories are checked.
     pub witness: Witness,
-    /// May clients give up?
+    /// Whether operations can reach their deadlines.
     pub deadlines: Deadlines,
-    /// Bodies of objects.
+    /// Whether objects have bodies.
     pub body: Body,
-    /// What deletions do with suspects.
+    /// How the deletion of a bucket treats the suspects of its listing.
     pub suspects: Suspects,
     /// Whether listings try to skip tombstones before each page.
     pub skips: bool,
     /// If set, listings are searches for the object that this operation wrote.
     pub matching: Option<OpIndex>,
-    /// Rows in one answer to a scan.
+    /// The maximum number of rows in a reply to a scan.
     pub page_limit: usize,
-    /// Are columns sorted?
+    /// Whether columns are kept sorted, which merges symmetric states.
     pub sorted: bool,
-    /// Checked besides the specification.
+    /// The properties that are checked in addition to the specification.
     pub claims: Vec<Property<World>>,
     /// The exception that this world does not tolerate.
     expected: Option<Exception>,
@@ -143,7 +156,7 @@ pub struct World {
 }
 
 impl World {
-    /// Sound rules, and the simplest of everything else.
+    /// A world with the correct rules, one layout, and the simplest value of every option.
     pub fn new(script: Script, replicas: u8) -> Self {
         let layouts = vec![(0..replicas).collect()];
         let known = steps::layouts::knowledge(replicas, &layouts, None);
@@ -176,7 +189,7 @@ impl World {
             faults: Faults::All,
             resend: Resend::Never,
             disks: Disks::Immediate,
-            entropy: Entropy::Off,
+            entropy: AntiEntropy::Off,
             stamps: Stamps::Unique,
             witness: Witness::History,
             deadlines: Deadlines::BeforeNext,
@@ -193,8 +206,8 @@ impl World {
         }
     }
 
-    /// The same clients where these layouts follow each other, the second of them decided. Nodes have roles now, so that
-    /// columns are not sorted.
+    /// Sets a sequence of layouts, of which the first two are already decided. Replicas are then no longer
+    /// interchangeable, so columns are not sorted.
     pub fn transit(&mut self, layouts: &[&[u8]]) {
         let highest = layouts.iter().flat_map(|nodes| nodes.iter()).max();
         self.replicas = highest.map_or(1, |highest| highest + 1);
@@ -208,12 +221,12 @@ impl World {
         self.sorted = false;
     }
 
-    /// The same without symmetry: every replica keeps its column, and so its name.
+    /// The same world without symmetry reduction, so that every replica keeps its column and its name.
     pub fn unsorted(self) -> Self {
         World { sorted: false, ..self }
     }
 
-    /// The same where answers are under way until they are heard, as [strides](search) have it.
+    /// The same world, unsorted and with replies received in separate steps, as a [search] in strides requires.
     pub fn apart(self) -> Self {
         World {
             fusion: Fusion::Apart,
@@ -221,7 +234,7 @@ impl World {
         }
     }
 
-    /// The replicas' names, column by column of an unsorted state.
+    /// The node ID of a column in an unsorted state.
     pub(crate) fn node(column: usize) -> NodeId {
         NodeId(column as u64 + 1)
     }
@@ -243,7 +256,13 @@ impl World {
         let ops: Vec<Op> = ops.chain(syncs).collect();
         let column = |index| {
             let dead = self.dead.contains(&index);
-            Arc::new(Column::new(self.rows(), ops.len(), dead, self.first_seat(), self.disks))
+            Arc::new(Column::new(
+                self.rows(),
+                ops.len(),
+                dead,
+                self.first_layout_state(),
+                self.disks,
+            ))
         };
         let mut state = State {
             columns: (0..self.replicas).map(column).collect(),
@@ -258,12 +277,12 @@ impl World {
             verdict: Verdict::AnswersRight,
         };
         self.make_ready(&mut state);
-        self.tidy(&mut state);
+        self.normalize(&mut state);
         state
     }
 }
 
-/// In one layout the real epoch fencing answers the same for every request: it is passed once.
+/// With a single layout, epoch fencing gives the same result for every request, so it is evaluated only once.
 fn admitted(known: &BTreeMap<View, Knowledge>) -> Admitted {
     let (view, knowledge) = known.iter().next().expect("there is a layout");
     knowledge
@@ -283,7 +302,7 @@ impl Model for World {
         };
         orders
             .iter()
-            .map(|order| self.begun(self.initial(&self.clocks_of(order))))
+            .map(|order| self.after_prelude(self.initial(&self.clocks_of(order))))
             .collect()
     }
 
@@ -294,8 +313,8 @@ impl Model for World {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         self.apply(&mut state, action);
-        self.tidy(&mut state);
-        if self.has_transitions() && self.has_fallen(last, &state) {
+        self.normalize(&mut state);
+        if self.has_transitions() && self.has_regressed(last, &state) {
             state.verdict = Verdict::Fell;
         }
         Some(state)
@@ -326,7 +345,7 @@ impl Model for World {
 }
 
 impl World {
-    fn begun(&self, first: State) -> State {
+    fn after_prelude(&self, first: State) -> State {
         self.prelude.iter().fold(first, |state, action| {
             let mut possible = Vec::new();
             self.possible(&state, &mut possible);
@@ -335,7 +354,7 @@ impl World {
         })
     }
 
-    /// Clocks stand far enough apart for every retry to fit between two of them.
+    /// The clock of each operation. The clocks are far enough apart for all retries to fit between two of them.
     fn clocks_of(&self, order: &[usize]) -> Vec<u64> {
         const GAP: u64 = 100;
         let mut order = order.iter();

@@ -1,4 +1,4 @@
-//! States and steps for people.
+//! States and steps as text.
 
 use std::fmt;
 
@@ -8,34 +8,34 @@ use trellis_spec::register::{Accepted, Cell, Content, OpId, Reply, Request};
 use trellis_spec::stamp::Stamp;
 
 use super::state::Running;
-use super::{Action, Column, Op, Progress, Seat, Slot, State, World};
-use crate::operations::coordinator::{Answer, Call, Given, Outcome, Pull};
-use crate::operations::value::{Body, Bucket, Cargo, Key, OpIndex};
-use crate::story::told::Names;
+use super::{Action, Column, LayoutState, Op, Progress, Slot, State, World};
+use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
+use crate::operations::value::{Body, Bucket, Key, OpIndex, RowValue};
+use crate::story::elements::Names;
 
 impl World {
-    /// One step in words.
+    /// Describes a step and its effects.
     pub fn narrate(&self, last: &State, action: Action, names: &Names) -> String {
         let mut next = last.clone();
         self.apply(&mut next, action);
-        let mut text = self.happening(last, action, names);
+        let mut text = self.describe_action(last, action, names);
         for (index, (before, after)) in last.columns.iter().zip(&next.columns).enumerate() {
             if (&before.rows, before.floor) != (&after.rows, after.floor) {
                 text += &format!("; {} now holds {}", names.of(index as u8), rows(after));
             }
-            for change in moved(names.of(index as u8), before.seat, after.seat) {
+            for change in show_layout_changes(names.of(index as u8), before.seat, after.seat) {
                 text += &format!("; {change}");
             }
         }
         for (op, (before, after)) in last.ops.iter().zip(&next.ops).enumerate() {
-            if let Some(change) = told(op, before, after).or_else(|| asks(op, before, after)) {
+            if let Some(change) = show_response(op, before, after).or_else(|| show_new_round(op, before, after)) {
                 text += &format!("; {change}");
             }
         }
         text
     }
 
-    /// The step in words, and what follows in the sorted state, with the names it then has.
+    /// Takes a step, and returns its description, the next state, and the node names after sorting.
     pub fn step(&self, last: &State, action: Action, names: &Names) -> (String, State, Names) {
         let text = self.narrate(last, action, names);
         let mut next = last.clone();
@@ -44,41 +44,45 @@ impl World {
             sorted: false,
             ..self.clone()
         };
-        sorted.tidy(&mut next);
+        sorted.normalize(&mut next);
         let names = if self.sorted {
             names.sorted(&next.columns)
         } else {
             names.clone()
         };
-        self.tidy(&mut next);
+        self.normalize(&mut next);
         (text, next, names)
     }
 
-    /// What an operation asks at present.
-    pub(super) fn asked(&self, last: &State, op: u8) -> String {
+    /// Describes the current request of an operation.
+    pub(super) fn describe_request(&self, last: &State, op: u8) -> String {
         let running = last.running(op.into());
         let call = running.and_then(|running| running.call.as_ref());
-        let asked = call.map_or_else(|| "nothing".to_owned(), show_call);
+        let request = call.map_or_else(|| "nothing".to_owned(), show_call);
         match running {
             Some(running) if running.after.is_none() => {
-                format!("#{op} starts to {}: {asked}", self.script.deeds[usize::from(op)].kind)
+                format!("#{op} starts to {}: {request}", self.script.deeds[usize::from(op)].kind)
             }
-            Some(_) | None => format!("#{op} {asked}"),
+            Some(_) | None => format!("#{op} {request}"),
         }
     }
 
-    /// A step in words, without what it changes.
-    pub(super) fn happening(&self, last: &State, action: Action, names: &Names) -> String {
+    /// Describes a step, without its effects.
+    pub(super) fn describe_action(&self, last: &State, action: Action, names: &Names) -> String {
         match action {
             Action::Deliver { op, column } => {
-                let answer = self.answer(last, op, column);
-                format!("{} at {} -> {answer}", self.asked(last, op), names.of(column))
+                let response = self.describe_reply(last, op, column);
+                format!(
+                    "{} at {} -> {response}",
+                    self.describe_request(last, op),
+                    names.of(column)
+                )
             }
             Action::Serve { op, column } => {
-                let answer = self.answer(last, op, column);
+                let response = self.describe_reply(last, op, column);
                 format!(
-                    "{} at {} -> {answer}, not received",
-                    self.asked(last, op),
+                    "{} at {} -> {response}, not received",
+                    self.describe_request(last, op),
                     names.of(column)
                 )
             }
@@ -100,29 +104,29 @@ impl World {
                 format!("{} treats layout {to} as the oldest active one", names.of(column))
             }
             Action::Drop { column } => format!("{} drops its rows", names.of(column)),
-            Action::Inform { op, column } => format!("#{op}'s coordinator knows what {} knows", names.of(column)),
+            Action::Inform { op, column } => format!("#{op}'s coordinator learns the layouts of {}", names.of(column)),
             Action::Decide => "the next layout is elected".to_owned(),
             Action::Snapshot { column } => format!("{} reads its rows for a later reply", names.of(column)),
             Action::LoseDisk { column } if self.disk_loss == super::DiskLoss::CorruptRow => {
                 format!("the row of {} becomes corrupt", names.of(column))
             }
             Action::LoseDisk { column } => format!("the disk of {} loses everything", names.of(column)),
-            Action::GoOn { op } => format!("#{op} continues, its node's floor is raised"),
-            Action::Report { column, row } => format!("{} reports what it holds of row {row}", names.of(column)),
+            Action::GoOn { op } => format!("#{op} continues after raising its node's purge watermark"),
+            Action::Report { column, row } => format!("{} reports its ballot for row {row}", names.of(column)),
             Action::Forget { column, row } => format!("{} purges the tombstone of row {row}", names.of(column)),
             Action::ForgetOther { column } => format!("{} purges the tombstone of some other row", names.of(column)),
         }
     }
 
-    /// What a replica answers to an operation.
-    pub(super) fn answer(&self, last: &State, op: u8, column: u8) -> String {
+    /// Describes the reply that a replica would send to an operation.
+    pub(super) fn describe_reply(&self, last: &State, op: u8, column: u8) -> String {
         self.protocol.take_effect();
         show_answer(&self.handle(&mut last.clone(), op, column))
     }
 }
 
-/// How a node's place among the layouts changed.
-pub(super) fn moved(name: char, before: Seat, after: Seat) -> Vec<String> {
+/// Describes the changes of a node's view and sync state.
+pub(super) fn show_layout_changes(name: char, before: LayoutState, after: LayoutState) -> Vec<String> {
     let mut changes = Vec::new();
     if before.view != after.view {
         changes.push(format!("{name} is in {}", show_view(after.view)));
@@ -133,8 +137,8 @@ pub(super) fn moved(name: char, before: Seat, after: Seat) -> Vec<String> {
     changes
 }
 
-/// What a client was told just now.
-pub(super) fn told(op: usize, before: &Op, after: &Op) -> Option<String> {
+/// Describes the outcome of an operation, if it returned in this step.
+pub(super) fn show_response(op: usize, before: &Op, after: &Op) -> Option<String> {
     match (&before.progress, &after.progress) {
         (Progress::Running(_), Progress::Told { outcome, .. }) => {
             Some(format!("#{op} returns: {}", show_outcome(outcome)))
@@ -143,37 +147,37 @@ pub(super) fn told(op: usize, before: &Op, after: &Op) -> Option<String> {
     }
 }
 
-fn asks(op: usize, before: &Op, after: &Op) -> Option<String> {
+fn show_new_round(op: usize, before: &Op, after: &Op) -> Option<String> {
     match (&before.progress, &after.progress) {
         (Progress::Running(old), Progress::Running(new)) if old.round != new.round => {
             let call = new.call.as_ref()?;
-            Some(format!("#{op} asks all to {}", show_call(call)))
+            Some(format!("#{op} sends to all: {}", show_call(call)))
         }
         (Progress::Running(_) | Progress::Waiting | Progress::Told { .. }, _) => None,
     }
 }
 
-pub(crate) fn show_answer(answer: &Answer) -> String {
-    match answer {
-        Answer::Row(Reply::Row { accepted, .. }) => show_held(accepted.as_ref()),
-        Answer::Row(Reply::Accept) => "accepted".to_owned(),
-        Answer::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", show_held(accepted.as_ref())),
-        Answer::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
-        Answer::Row(Reply::Gated) => "the gate is closed".to_owned(),
-        Answer::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
-        Answer::Refused(refusal) => show_refusal(refusal),
-        Answer::Pulled(Given::Summary(summary)) => {
+pub(crate) fn show_answer(response: &CallReply) -> String {
+    match response {
+        CallReply::Row(Reply::Row { accepted, .. }) => show_held(accepted.as_ref()),
+        CallReply::Row(Reply::Accept) => "accepted".to_owned(),
+        CallReply::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", show_held(accepted.as_ref())),
+        CallReply::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
+        CallReply::Row(Reply::Gated) => "the gate is closed".to_owned(),
+        CallReply::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
+        CallReply::Refused(refusal) => show_refusal(refusal),
+        CallReply::Pulled(PullReply::Summary(summary)) => {
             let Digest([one, two, ..]) = summary.tree.root();
             format!("their digest is {one:02x}{two:02x}")
         }
-        Answer::Pulled(Given::Rows(pulled)) => {
+        CallReply::Pulled(PullReply::Rows(pulled)) => {
             let rows = pulled
                 .rows
                 .iter()
                 .map(|(key, cell)| format!("{}: {}", key.0, show_cell(cell)));
             format!("[{}]", rows.collect::<Vec<_>>().join(", "))
         }
-        Answer::Scanned(scanned) => {
+        CallReply::Scanned(scanned) => {
             let rows: Vec<String> = scanned
                 .rows
                 .iter()
@@ -187,7 +191,7 @@ pub(crate) fn show_answer(answer: &Answer) -> String {
     }
 }
 
-/// A request that nobody waits for.
+/// Describes a request of a finished round.
 pub(super) fn show_late(last: &State, column: u8, index: u8) -> String {
     let late = last.columns[usize::from(column)].late.get(usize::from(index));
     late.map_or_else(String::new, |(_, key, request)| show_request(*key, request))
@@ -208,9 +212,9 @@ pub(crate) fn show_view(view: View) -> String {
 fn show_refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Stale(view) => format!("view rejected, the node has {}", show_view(*view)),
-        Refusal::NeedLayout(version) => format!("what is layout {}?", version.0),
-        Refusal::NotOwner(view) => format!("no owner in {}", show_view(*view)),
-        Refusal::Entering => "it has no floor yet".to_owned(),
+        Refusal::NeedLayout(version) => format!("the node needs layout {}", version.0),
+        Refusal::NotOwner(view) => format!("not an owner in {}", show_view(*view)),
+        Refusal::Entering => "the node has no purge watermark yet".to_owned(),
     }
 }
 
@@ -222,20 +226,20 @@ fn show_op(op: OpId) -> String {
     }
 }
 
-fn show_held(held: Option<&Accepted<Cargo>>) -> String {
+fn show_held(held: Option<&Accepted<RowValue>>) -> String {
     let Some(held) = held else { return "nothing".to_owned() };
     let content = match &held.content {
         Content::Tombstone => format!("tombstone of {}", show_op(held.op)),
-        Content::Value(Cargo::Object(OpIndex(by), Body::Detached)) => format!("metadata of #{by}'s"),
-        Content::Value(Cargo::Object(OpIndex(by), Body::Absent | Body::Here)) => format!("#{by}'s"),
-        Content::Value(Cargo::Gate(gate)) => format!("gate {gate:?}"),
-        Content::Value(Cargo::Bucket(Bucket::Deleting(by))) => format!("bucket claimed by {}", show_op(*by)),
-        Content::Value(Cargo::Bucket(bucket @ (Bucket::Active | Bucket::Deleted))) => format!("bucket {bucket:?}"),
+        Content::Value(RowValue::Object(OpIndex(by), Body::Detached)) => format!("metadata of #{by}'s"),
+        Content::Value(RowValue::Object(OpIndex(by), Body::Absent | Body::Here)) => format!("#{by}'s"),
+        Content::Value(RowValue::Gate(gate)) => format!("gate {gate:?}"),
+        Content::Value(RowValue::Bucket(Bucket::Deleting(by))) => format!("bucket claimed by {}", show_op(*by)),
+        Content::Value(RowValue::Bucket(bucket @ (Bucket::Active | Bucket::Deleted))) => format!("bucket {bucket:?}"),
     };
     format!("{content} @{}", show_stamp(held.ballot))
 }
 
-pub(super) fn show_request(key: Key, request: &Request<Cargo>) -> String {
+pub(super) fn show_request(key: Key, request: &Request<RowValue>) -> String {
     let row = if key.0 == 0 {
         String::new()
     } else {
@@ -276,7 +280,7 @@ pub(crate) fn show_outcome(outcome: &Outcome) -> String {
     }
 }
 
-pub(crate) fn show_cell(cell: &Cell<Cargo>) -> String {
+pub(crate) fn show_cell(cell: &Cell<RowValue>) -> String {
     let held = show_held(cell.accepted.as_ref());
     if cell.promised > cell.ballot() {
         format!("{held}, promised {}", show_stamp(cell.promised))
@@ -323,7 +327,7 @@ impl fmt::Debug for State {
 }
 
 impl State {
-    /// How far an operation is; its columns have these names.
+    /// Describes the progress of an operation. `names` are the names of the columns.
     pub(super) fn show_progress(&self, index: usize, op: &Op, names: &[char]) -> String {
         match &op.progress {
             Progress::Waiting => "queued".to_owned(),
@@ -340,14 +344,14 @@ impl State {
                     .zip(slots)
                     .map(|(name, slot)| format!("{name} {slot}"))
                     .collect();
-                let begun = if after.is_none() { "not started: " } else { "" };
-                format!("{begun}{} ({})", show_call(call), slots.join(", "))
+                let prefix = if after.is_none() { "not started: " } else { "" };
+                format!("{prefix}{} ({})", show_call(call), slots.join(", "))
             }
         }
     }
 }
 
-/// How a request stands at a node.
+/// Describes the state of a request at a node.
 fn slot(slot: &Slot) -> &'static str {
     match slot {
         Slot::Open => "has not handled it",

@@ -10,46 +10,47 @@ use trellis_spec::register::{Audience, Cell, Request};
 use trellis_spec::stamp::Stamp;
 
 use super::Disks;
-use crate::operations::coordinator::{Answer, Call, Outcome, Shared};
-use crate::operations::value::{Cargo, Key};
+use crate::operations::coordinator::{Call, CallReply, Outcome, SharedCoordinator};
+use crate::operations::value::{Key, RowValue};
 
-/// Everything there is.
+/// The replicas, the operations, and the history on which the claims are evaluated.
 #[derive(Clone, PartialEq, Eq)]
 pub struct State {
     /// The replicas, with the messages between each of them and the operations.
     pub columns: Vec<Arc<Column>>,
-    /// The operations of the script.
+    /// The operations of the script, followed by the syncs.
     pub ops: Vec<Op>,
-    /// The greatest stamp that a client was answered about, where stamps are what is checked.
+    /// The highest stamp in a response so far. Used only if histories are checked by stamps.
     pub answered: Stamp,
-    /// How many replicas crashed.
+    /// The number of replica crashes so far.
     pub crashes: u8,
-    /// How many layouts are decided.
+    /// The number of layouts that are decided.
     pub decided: u8,
-    /// How many disks lost what they held.
+    /// The number of disks that have lost data.
     pub lost: u8,
-    /// The operations whose outcome a forced layout may have undone, as bits.
+    /// The operations whose outcome a forced layout may have undone, as a bit set.
     pub forgiven: u16,
-    /// What replicas reported about rows with a tombstone: a fact for good, of the view under which it was said.
+    /// The ballots that replicas have reported for rows with a tombstone, by view, row and replica. A report stays
+    /// valid for its view.
     pub reports: BTreeMap<(View, Key, u8), Stamp>,
-    /// What invariants across layouts are about.
+    /// The history that the invariants of layout changes need.
     pub ghost: Ghost,
-    /// Did something happen that must not?
+    /// The violation that has occurred, if any.
     pub verdict: Verdict,
 }
 
-/// What came out.
+/// The result of checking a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// Nothing is wrong with what clients were told so far.
+    /// All responses so far are valid.
     AnswersRight,
-    /// The history satisfies the specification no longer.
+    /// The history violates the specification.
     NotLinearizable,
-    /// An answer was about an older version than one before it.
+    /// A response had an older version than an earlier response.
     WentBack,
     /// A value without its body was returned or stored.
     Bodiless,
-    /// A view, a promise or a ballot fell.
+    /// A view, a promise or a ballot decreased.
     Fell,
 }
 
@@ -65,148 +66,149 @@ impl Display for Verdict {
     }
 }
 
-/// What happened, as invariants across layouts need to know it. Empty where there is one layout.
+/// Ghost state: history that only the invariants of layout changes read. It is empty if there is only one layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Ghost {
-    /// For each row and newest layout of a view: the greatest stamp that was answered about under it.
+    /// The highest acknowledged stamp, for each row and for the newest layout of the operation's view.
     pub answered: BTreeMap<(Key, LayoutVersion), Stamp>,
-    /// For each row: the greatest ballot that was promised by a quorum and then used.
+    /// For each row, the highest ballot that a quorum promised and that was then used.
     pub prepared: BTreeMap<Key, Stamp>,
-    /// The tombstones that were forgotten.
+    /// The tombstones that were purged.
     pub forgotten: BTreeSet<(Key, Stamp)>,
-    /// The oldest layout that was needed when a node crashed. Nobody else may have known what it knew of older ones.
+    /// The oldest layout that was needed at the last crash. The crashed node may have been the only one to know that
+    /// older layouts were retired.
     pub oldest: LayoutVersion,
 }
 
-/// What a node knows of layouts, and where it stands.
+/// A node's knowledge of layouts, and its progress in the partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Seat {
+pub struct LayoutState {
     /// Its view.
     pub view: View,
-    /// The layout at which it entered: its rows are stored under it.
+    /// The layout in which it entered the partition. Its rows are stored under that layout.
     pub entered: LayoutVersion,
-    /// The newest layout that it is synced for.
+    /// The newest layout for which it is synced.
     pub synced: LayoutVersion,
-    /// The newest layout when it dropped its rows; zero: it did not.
+    /// Its newest layout when it dropped its rows; zero if it has not dropped them.
     pub dropped: LayoutVersion,
-    /// The layout of entering for which its floor was raised by a sync.
+    /// The value of `entered` for which a sync has raised its purge watermark.
     pub raised: LayoutVersion,
-    /// It may have lost rows.
+    /// Whether it may have lost rows.
     pub standing: Disk,
 }
 
-/// Is everything there that a node ever answered for?
+/// Whether a node still has everything that it has acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Disk {
-    /// Yes.
+    /// The disk is intact.
     #[default]
     Whole,
-    /// Maybe not: it answers nothing.
+    /// Rows may be missing, so the node serves no request.
     Damaged,
-    /// The first row is corrupt. Its cell is the substitute of the specification.
+    /// The first row is corrupt. Its cell is the substitute that `spec` defines.
     CorruptRow,
 }
 
-/// One replica.
+/// One replica, with the messages between it and the operations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Column {
-    /// It never answers.
+    /// Whether it has failed permanently.
     pub dead: bool,
-    /// What it knows of layouts.
-    pub seat: Seat,
-    /// The same as a crash leaves it, where that differs.
-    pub durable_seat: Option<Seat>,
-    /// Rows that it read for an answer to come.
-    pub snapshot: Option<Vec<Cell<Cargo>>>,
+    /// Its knowledge of layouts.
+    pub seat: LayoutState,
+    /// The knowledge that survives a crash; `None` if changes are durable immediately.
+    pub durable_seat: Option<LayoutState>,
+    /// Rows that it has read in advance for a later reply.
+    pub snapshot: Option<Vec<Cell<RowValue>>>,
     /// Its rows as requests see them.
-    pub rows: Vec<Cell<Cargo>>,
-    /// Below it, tombstones were forgotten.
+    pub rows: Vec<Cell<RowValue>>,
+    /// Its purge watermark.
     pub floor: Stamp,
     /// The tombstones that it has held at some time, and so may have reported. Tracked only with a single layout.
     pub past_tombstones: Vec<(Key, Stamp)>,
-    /// Its rows as a crash leaves them, where that differs.
-    pub durable: Vec<Cell<Cargo>>,
-    /// Its floor as a crash leaves it, where that differs.
+    /// The rows that survive a crash; empty if changes are durable immediately.
+    pub durable: Vec<Cell<RowValue>>,
+    /// The purge watermark that survives a crash; unused if changes are durable immediately.
     pub durable_floor: Stamp,
-    /// Requests on their way to it that nobody waits for.
-    pub late: Vec<(View, Key, Request<Cargo>)>,
-    /// For each operation: how its present request stands here.
+    /// Requests of finished rounds that can still arrive.
+    pub late: Vec<(View, Key, Request<RowValue>)>,
+    /// The state of each operation's current request at this replica.
     pub slots: Vec<Slot>,
 }
 
-/// How a request stands at one replica.
+/// The state of a request at one replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Slot {
-    /// It was not handled.
+    /// The request has not been served.
     Open,
-    /// It was handled, and the answer is lost.
+    /// The request was served, but the reply was lost.
     Served,
-    /// It was handled, and the answer is on its way.
-    Replying(Answer),
-    /// The coordinator has the answer.
-    Answered(Answer),
+    /// The request was served, and the reply is in flight.
+    Replying(CallReply),
+    /// The coordinator has received the reply.
+    Answered(CallReply),
 }
 
 /// One operation.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Op {
-    /// Where its coordinator's clock stands at the beginning.
+    /// The initial clock of its coordinator.
     pub clock: u64,
-    /// How many stamps earlier runs of it took, where it is run more than once.
+    /// The number of stamps that its earlier runs used. Only a sync runs more than once.
     pub spent: u8,
-    /// It is the sync of a node, not an operation of the script.
+    /// Whether it is the sync of a node rather than an operation of the script.
     pub is_sync: bool,
-    /// How far it is.
+    /// Its progress.
     pub progress: Progress,
 }
 
-/// How far an operation is.
+/// The progress of an operation.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Progress {
-    /// An earlier operation of the client is not over.
+    /// The client's previous operation has not finished, or the sync is not running.
     Waiting,
-    /// At work.
+    /// The operation has a coordinator.
     Running(Running),
-    /// Its client knows.
+    /// The client has received a response.
     Told {
-        /// What.
+        /// The outcome.
         outcome: Outcome,
-        /// The operations that were answered before it began.
+        /// The operations that had a definite result when this one started, as a bit set.
         after: u16,
-        /// How many stamps it used.
+        /// The number of stamps that it used.
         attempts: u8,
     },
 }
 
-/// An operation at work. The answers of its present round are in the columns.
+/// An operation in progress. The replies of its current round are in the columns.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Running {
-    /// The attempt as it was when the round began.
-    pub coordinator: Shared,
-    /// The view under which it asks.
+    /// The attempt at the start of the round.
+    pub coordinator: SharedCoordinator,
+    /// The view that its requests carry.
     pub view: View,
-    /// The round.
+    /// The number of the round.
     pub round: u32,
-    /// Who is asked.
+    /// The recipients of the request.
     pub audience: Audience,
-    /// What is asked; nothing: it waits for a stamp.
+    /// The request; `None` between rounds, such as while it waits for a stamp.
     pub call: Option<Call>,
     /// The last stamp issued for it.
     pub stamp: Stamp,
-    /// How often it got another one.
+    /// The number of times that it has retried with a new stamp.
     pub retries: u8,
-    /// The operations that were answered before it began; nothing: it did not begin.
+    /// The operations that had a definite result when this one started, as a bit set; `None` if it has not started.
     pub after: Option<u16>,
-    /// What it may not be older than, where stamps are what is checked.
+    /// The lowest stamp that it may return, if histories are checked by stamps.
     pub floor: Stamp,
-    /// It waits for a stamp above this one.
+    /// If set, it waits for a stamp above this one.
     pub pending: Option<Stamp>,
-    /// The sync has raised its node's floor and goes on at any moment.
+    /// Whether this is a sync that has raised its node's purge watermark, and can continue at any time.
     pub raised: bool,
 }
 
 impl Column {
-    pub(super) fn new(rows: usize, ops: usize, dead: bool, seat: Seat, disks: Disks) -> Self {
+    pub(super) fn new(rows: usize, ops: usize, dead: bool, seat: LayoutState, disks: Disks) -> Self {
         let durable = if disks == Disks::Immediate { 0 } else { rows };
         Column {
             dead,
@@ -225,13 +227,13 @@ impl Column {
 }
 
 impl State {
-    /// Do all clients know their outcomes?
+    /// Whether every operation of the script has returned.
     pub fn is_over(&self) -> bool {
         let over = |op: &Op| matches!(op.progress, Progress::Told { .. }) || op.is_sync;
         self.ops.iter().all(over)
     }
 
-    /// The outcomes known so far.
+    /// The outcomes of the operations that have returned.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.ops.iter().filter_map(|op| match &op.progress {
             Progress::Told { outcome, .. } => Some(outcome),
@@ -271,7 +273,8 @@ impl Hash for State {
     }
 }
 
-/// Gathers what is hashed in few bytes, for small numbers are most of it. One write instead of hundreds.
+/// Buffers the input of a hasher, so that a state needs one write instead of hundreds. Most of the input is small
+/// integers, so they are encoded with a variable length.
 struct Packed(Vec<u8>);
 
 impl Hasher for Packed {
@@ -305,6 +308,6 @@ impl Hasher for Packed {
     }
 
     fn finish(&self) -> u64 {
-        unreachable!("only gathers")
+        unreachable!("this hasher only buffers its input")
     }
 }

@@ -1,20 +1,20 @@
-//! A state as a table: nodes from top to bottom, rows from left to right; messages and operations below.
+//! A state as a table, with one line per node and one column per row, followed by the messages and operations.
 
 use trellis_spec::stamp::Stamp;
 
 use super::show::{show_cell, show_request, show_stamp, show_view};
 use super::{State, World};
-use crate::story::told::{Names, Table};
+use crate::story::elements::{Names, Table};
 
 impl World {
-    /// The state with these names of its columns.
+    /// The state as a table, with these node names.
     pub fn table(&self, state: &State, names: &Names) -> Table {
         let rows = state.columns.iter().map(|column| column.rows.len()).max();
         let mut head = vec!["node".to_owned()];
         head.extend((0..rows.unwrap_or(0)).map(|row| format!("row {row}")));
         let moves = self.has_transitions();
         if moves {
-            head.push("knows".to_owned());
+            head.push("view".to_owned());
         }
         let by_name = names.by_name();
         let lines = by_name.iter().map(|index| {

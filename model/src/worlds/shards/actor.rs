@@ -17,7 +17,7 @@ use super::repair::Repair;
 use super::replica::{Call, Message, Reply, Row, Value, View};
 use super::state::State;
 use super::{Role, SHARDS, ShardWorld};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::Sender;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -51,7 +51,7 @@ pub(super) struct Link {
     pub(super) stamps: u8,
     pub(super) round: u32,
     /// The shards that the round addresses.
-    pub(super) asked: [bool; SHARDS],
+    pub(super) addressed: [bool; SHARDS],
     pub(super) pending: Vec<Message>,
     /// What the replies of the round contribute to a session token, sorted.
     pub(super) votes: Vec<RowVote>,
@@ -116,7 +116,7 @@ impl Actor {
             issuer,
             stamps,
             round: 0,
-            asked: Default::default(),
+            addressed: Default::default(),
             pending: Vec::new(),
             votes: Vec::new(),
         };
@@ -134,8 +134,8 @@ impl Turn<'_> {
     }
 
     pub(super) fn route(&self, key: &[u8]) -> Route {
-        let repair_route = |shard| self.map().repair_route::<Less>(shard_id(shard), key);
-        (self.link.repairs.and_then(repair_route)).unwrap_or_else(|| self.map().route::<Less>(key))
+        let repair_route = |shard| self.map().repair_route::<MutantRules>(shard_id(shard), key);
+        (self.link.repairs.and_then(repair_route)).unwrap_or_else(|| self.map().route::<MutantRules>(key))
     }
 
     pub(super) fn sets(&self, shard: usize) -> &ReplicaSets {
@@ -147,7 +147,7 @@ impl Turn<'_> {
         let route = self.route(key);
         let source = self.sets(shard_index(route.shard));
         match route.joint {
-            Some(destination) => joint_quorum::<Less>(source, self.sets(shard_index(destination))),
+            Some(destination) => joint_quorum::<MutantRules>(source, self.sets(shard_index(destination))),
             None => source.clone(),
         }
     }
@@ -163,7 +163,7 @@ impl Turn<'_> {
     }
 
     pub(super) fn end_round(&mut self) {
-        self.link.asked = Default::default();
+        self.link.addressed = Default::default();
         self.link.votes.clear();
         for message in self.link.pending.drain(..) {
             if self.world.setup.delays
@@ -199,12 +199,12 @@ impl Turn<'_> {
     }
 
     fn header(&self, shard: usize) -> Option<Header> {
-        (self.link.map > 0).then(|| self.map().header::<Less>(shard_id(shard)))
+        (self.link.map > 0).then(|| self.map().header::<MutantRules>(shard_id(shard)))
     }
 
     fn push(&mut self, shard: usize, nodes: &[NodeId], header: Option<Header>, call: Call) {
         let (header, call) = (header.map(Arc::new), Arc::new(call));
-        self.link.asked[shard] = true;
+        self.link.addressed[shard] = true;
         self.link.pending.extend(nodes.iter().map(|node| Message {
             to: self.world.partitions[shard].replica(*node),
             member: *node,

@@ -1,7 +1,7 @@
 //! The claims, as predicates on a state and its history.
 //!
-//! A state is checked against every read that could follow it: under any map that a quorum does not reject, and with any
-//! quorum. Scripts therefore need no final read.
+//! A state is checked against every read that could follow it: under any map that a quorum does not reject, and with
+//! any quorum. Scripts therefore need no final read.
 
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, WriteMode};
@@ -19,7 +19,7 @@ use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
 use crate::search::history::{Entry, holds};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::{self, VersionWorld};
 
 impl ShardWorld {
@@ -87,7 +87,7 @@ impl ShardWorld {
         let ballot = |replica: &'a Replica| held(replica).map_or(Stamp::ZERO, |held| held.ballot);
         let mut values = Vec::new();
         for map in &state.maps {
-            let route = map.route::<Less>(row.name());
+            let route = map.route::<MutantRules>(row.name());
             let shards = [Some(route.shard), route.joint].into_iter().flatten();
             let shards: Vec<_> = shards.map(|id| (shard_index(id), map.fence(id).version)).collect();
             let responder = |(shard, version): (usize, u64), node: NodeId| {
@@ -118,7 +118,8 @@ impl ShardWorld {
             && (0..self.operations()).all(|op| state.history.is_definite(op) == Some(true))
     }
 
-    /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if nothing moves, or after an opening.
+    /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if nothing moves, or
+    /// after an opening.
     pub(super) fn has_overlap(&self, state: &State) -> bool {
         let is_joint = state.map().moving().is_some_and(|moving| moving.stage == Stage::Joint);
         !self.setup.layouts.contains(&true)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trellis_spec::block::{Finding, Inquiry};
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::local::Token;
 use trellis_spec::register::{
     Accepted, Attempt, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome,
@@ -22,7 +22,7 @@ use super::{Role, ShardWorld};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Condition, OpIndex};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::script::Object;
 use crate::worlds::versions::{self, Sender, Task, VersionWorld};
 
@@ -54,10 +54,10 @@ pub(super) struct Record {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
-    Write(Row, Write<Value, Less>),
-    Swap(Row, Conditional<Value, Guarded, Less>),
-    Read(Row, Read<Value, Less>),
-    Inquire(Row, Inquiry<Value, Less>),
+    Write(Row, Write<Value, MutantRules>),
+    Swap(Row, Conditional<Value, Guarded, MutantRules>),
+    Read(Row, Read<Value, MutantRules>),
+    Inquire(Row, Inquiry<Value, MutantRules>),
     List(Lister),
     DropBucket(Deleter),
     Versioned(Task),
@@ -179,7 +179,7 @@ impl Operation {
             Kind::Put(condition) => swap(sets, Guarded(condition, object), DEADLINE),
             Kind::Remove(condition) => swap(sets, Guarded(condition, Content::Tombstone), u64::MAX),
             Kind::Read | Kind::Head => Operation::Read(row, Read::new(sets, Fetch::Full)),
-            Kind::List => Operation::List(Lister::new(Counted::All)),
+            Kind::List => Operation::List(Lister::new(ReplyFilter::All)),
             Kind::DropBucket => Operation::DropBucket(Deleter::default()),
             Kind::Again(_) | Kind::Elect => unreachable!("no script of this world has this operation"),
         }
@@ -220,7 +220,7 @@ impl Operation {
             }),
             Operation::Read(row, read) => drive(read, *row, false, turn, event).map(|outcome| match outcome {
                 ReadOutcome::Found(found) => {
-                    token = Some((*row, Token::of::<_, Less>(found.as_ref())));
+                    token = Some((*row, Token::of::<_, MutantRules>(found.as_ref())));
                     Outcome::Found(writer(found.as_ref()))
                 }
                 ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unknown,

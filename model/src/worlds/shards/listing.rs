@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trellis_spec::gate::{Deletion, DeletionOutcome, DeletionStep, Emptiness, Fate, Held, Swapped, may_decide};
-use trellis_spec::listing::{Counted, Listing, ListingStep, Page};
+use trellis_spec::gate::{
+    Deletion, DeletionDecision, DeletionOutcome, DeletionStep, Emptiness, GateOutcome, SwapOutcome, may_decide,
+};
+use trellis_spec::listing::{Listing, ListingStep, Page, ReplyFilter};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Fetch, OpId, Read, ReadOutcome};
 use trellis_spec::row::{BucketState, RowKey};
@@ -14,11 +16,11 @@ use super::client::writer;
 use super::replica::{Call, Reply, Row, Value};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::{Key, OpIndex};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Lister {
-    counted: Counted,
+    counted: ReplyFilter,
     /// The first key of the current page.
     from: RowKey,
     /// The end of that page's route.
@@ -30,9 +32,9 @@ pub(super) struct Lister {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Starting,
-    Scanning(Listing<u8, Value, Less>),
+    Scanning(Listing<u8, Value, MutantRules>),
     /// Reading the first suspect.
-    Reading(Page<u8, Value>, Read<Value, Less>),
+    Reading(Page<u8, Value>, Read<Value, MutantRules>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -47,7 +49,7 @@ pub(super) struct Deleter {
 }
 
 impl Lister {
-    pub(super) fn new(counted: Counted) -> Self {
+    pub(super) fn new(counted: ReplyFilter) -> Self {
         Lister {
             counted,
             from: RowKey::new(),
@@ -81,7 +83,7 @@ impl Lister {
     }
 
     fn scan(&mut self, turn: &mut Turn<'_>) -> Option<Outcome> {
-        self.end = turn.route(&self.from).scan_end::<Less>().cloned();
+        self.end = turn.route(&self.from).scan_end::<MutantRules>().cloned();
         self.phase = Phase::Scanning(Listing::new(turn.quorum(&self.from), self.counted));
         turn.send_by_key(&self.from, Call::Scan(self.from.clone()));
         None
@@ -91,14 +93,14 @@ impl Lister {
         let is_served = |key: &u8| self.end.as_deref().is_none_or(|end| Row::object(*key).name() < end);
         page.rows.retain(|key, _| is_served(key));
         page.suspects.retain(is_served);
-        if let (Counted::All, Some(key)) = (self.counted, page.suspects.first()) {
+        if let (ReplyFilter::All, Some(key)) = (self.counted, page.suspects.first()) {
             let row = Row::object(*key);
             let mut read = Read::new(turn.quorum(row.name()), Fetch::Full);
             turn.begin(&mut read, row, None);
             self.phase = Phase::Reading(page, read);
             return None;
         }
-        if page.emptiness::<Less>() == Emptiness::Live {
+        if page.emptiness::<MutantRules>() == Emptiness::Live {
             let objects = page
                 .rows
                 .iter()
@@ -127,7 +129,9 @@ impl Deleter {
                 let claimed = BucketState::Deleting { by: me, since_ms: 0 };
                 self.deletion.on_swapped(swap(turn, is_possible, claimed))
             }
-            (DeletionStep::SetGate(_), Event::Reply(_, Reply::Done(false))) => self.deletion.on_gate(Held::Newer),
+            (DeletionStep::SetGate(_), Event::Reply(_, Reply::Done(false))) => {
+                self.deletion.on_gate(GateOutcome::Newer)
+            }
             (DeletionStep::SetGate(_), Event::Reply(from, _)) => {
                 self.holders.insert(from);
                 if !is_quorum(turn.sets(self.gates[self.set]), |node| self.holders.contains(&node)) {
@@ -135,7 +139,7 @@ impl Deleter {
                 }
                 self.set += 1;
                 match self.set == self.gates.len() {
-                    true => self.deletion.on_gate(Held::Set),
+                    true => self.deletion.on_gate(GateOutcome::Set),
                     false => self.deletion,
                 }
             }
@@ -152,10 +156,11 @@ impl Deleter {
                 })
             }
             (DeletionStep::Decide(fate), Event::Advance) => {
-                let owns = matches!(turn.state.bucket, BucketState::Deleting { by, .. } if may_decide::<Less>(by, me));
+                let owns =
+                    matches!(turn.state.bucket, BucketState::Deleting { by, .. } if may_decide::<MutantRules>(by, me));
                 let decided = match fate {
-                    Fate::Active => BucketState::Active,
-                    Fate::Deleted => BucketState::Deleted,
+                    DeletionDecision::Active => BucketState::Active,
+                    DeletionDecision::Deleted => BucketState::Deleted,
                 };
                 self.deletion.on_swapped(swap(turn, owns, decided))
             }
@@ -173,7 +178,7 @@ impl Deleter {
                 self.set = 0;
                 return self
                     .lister
-                    .insert(Lister::new(Counted::GateClosedUnder(ballot)))
+                    .insert(Lister::new(ReplyFilter::GateClosedUnder(ballot)))
                     .scan(turn);
             }
             DeletionStep::Claim | DeletionStep::Decide(_) => turn.end_round(),
@@ -187,11 +192,11 @@ impl Deleter {
 }
 
 /// A compare-and-swap on the bucket's row.
-fn swap(turn: &mut Turn<'_>, is_expected: bool, next: BucketState) -> Swapped {
+fn swap(turn: &mut Turn<'_>, is_expected: bool, next: BucketState) -> SwapOutcome {
     if !is_expected {
-        return Swapped::Lost;
+        return SwapOutcome::Lost;
     }
     turn.state.bucket = next;
     turn.state.bucket_ballot += 1;
-    Swapped::Under(Stamp::new(turn.state.bucket_ballot, 0))
+    SwapOutcome::Under(Stamp::new(turn.state.bucket_ballot, 0))
 }

@@ -1,14 +1,16 @@
-//! Two keys whose range moves between shards, with the rules of [`trellis_spec::shard`] and the protocols that run on them.
+//! Two keys whose range moves between shards, with the rules of [`trellis_spec::shard`] and the protocols that run on
+//! them.
 //!
 //! Clients, movers, repairs and purges are *actors*, which send one round of requests at a time. As in
-//! [`versions`](super::versions), a replica serves a request and the actor receives the response in one step. The bucket's
-//! row is one atomic register. Each shard has its own partition and its own replicas.
+//! [`versions`](super::versions), a replica serves a request and the actor receives the response in one step. The
+//! bucket's row is one atomic register. Each shard has its own partition and its own replicas.
 //!
-//! A script is in the notation of [`crate::operations::script`] or, for a versioned key, of [`super::versions::script`].
-//! Operations before a `:` run first, without faults. A final `|GC` adds the block collector's inquiry about the objects of
-//! key 0, which all share their blocks.
+//! A script is in the notation of [`crate::operations::script`] or, for a versioned key, of
+//! [`super::versions::script`]. Operations before a `:` run first, without faults. A final `|GC` adds the block
+//! collector's inquiry about the objects of key 0, which all share their blocks.
 //!
-//! With [`LocalReads`], replicas also keep ledgers and compare their digests, and every state is checked against every local read.
+//! With [`LocalReads`], replicas also keep ledgers and compare their digests, and every state is checked against every
+//! local read.
 
 mod actor;
 mod check;
@@ -37,7 +39,7 @@ use self::replica::View;
 pub use self::setup::{Bucket, Moves, Setup};
 pub use self::state::State;
 use super::rows::layout_knowledge;
-use super::rules::{Less, PARTITION, sound, without};
+use super::rules::{MutantRules, PARTITION, sound, without};
 use super::versions::VersionWorld;
 use crate::search::check::{Report, Search, explore};
 
@@ -67,7 +69,7 @@ pub struct ShardWorld {
     prelude: usize,
     partitions: Vec<Partition>,
     setup: Setup,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,8 +210,8 @@ impl Partition {
 }
 
 impl ShardWorld {
-    pub(crate) fn new(script: &'static str, setup: Setup, lacks: Option<Flaw>) -> Self {
-        lacks.map_or_else(sound, without).take_effect();
+    pub(crate) fn new(script: &'static str, setup: Setup, missing_guard: Option<Flaw>) -> Self {
+        missing_guard.map_or_else(sound, without).take_effect();
         let operations = script.trim_end_matches("|GC");
         let copies = 1 + usize::from(setup.duplicates);
         let repairs = setup.repairs > 0 || setup.layouts.contains(&true);
@@ -228,7 +230,7 @@ impl ShardWorld {
             let layouts = 0..=u8::from(setup.layouts.get(shard) == Some(&true));
             let layouts: Vec<Vec<u8>> = layouts.map(|first| (first..).take(replication).collect()).collect();
             let views = layout_knowledge(replication as u8 + 1, &layouts, None).into_iter();
-            let views = views.map(|(view, known)| (known.clone(), known.replica_sets::<Less>(PARTITION, view)));
+            let views = views.map(|(view, known)| (known.clone(), known.replica_sets::<MutantRules>(PARTITION, view)));
             partitions.push(Partition {
                 first: partitions.iter().map(Partition::nodes).sum(),
                 replication,
@@ -241,13 +243,13 @@ impl ShardWorld {
             prelude: script.split_once(':').map_or(0, |(first, _)| first.split(';').count()),
             partitions,
             setup,
-            lacks,
+            missing_guard,
         }
     }
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
     }
 
     fn versions(&self) -> Option<&VersionWorld> {
@@ -261,8 +263,8 @@ impl ShardWorld {
         self.roles.iter().filter(|role| **role == Role::Client).count()
     }
 
-    /// Whether swapping the recipient with an earlier replica of its shard leaves the state unchanged. Delivering the request
-    /// to either then leads to symmetric states, so only the earlier one is explored.
+    /// Whether swapping the recipient with an earlier replica of its shard leaves the state unchanged. Delivering the
+    /// request to either then leads to symmetric states, so only the earlier one is explored.
     fn has_earlier_twin(&self, state: &State, replica: usize) -> bool {
         let shard = state.replicas[replica].shard;
         let is_twin = |other: usize| {
@@ -271,7 +273,7 @@ impl ShardWorld {
             state.replicas[other] == state.replicas[replica]
                 && !state.late.iter().any(|late| is_either(late.to))
                 && links.all(|link| {
-                    !link.asked[shard] || link.pending.iter().filter(|sent| is_either(sent.to)).count() == 2
+                    !link.addressed[shard] || link.pending.iter().filter(|sent| is_either(sent.to)).count() == 2
                 })
         };
         let repairs = self.roles.contains(&Role::Repairer) || self.roles.contains(&Role::Comparer);

@@ -10,7 +10,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::actor::{Event, Turn, is_quorum, shard_index};
 use super::replica::{Call, Reply, Row, Value};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 type Page = TransferPage<Row, Value>;
 
@@ -29,7 +29,7 @@ enum Phase {
     Pulling(Option<Row>, BTreeMap<NodeId, Pulled<Row, Value>>),
     /// With the replicas' results so far.
     Copying(Page, (Row, Accepted<Value>), BTreeMap<NodeId, bool>),
-    Settling(Page, Row, Settle<Value, Less>),
+    Settling(Page, Row, Settle<Value, MutantRules>),
     #[default]
     Changing,
 }
@@ -73,7 +73,8 @@ impl Mover {
             }
             (Phase::Pulling(_, pages), Event::Reply(from, Reply::Pulled(page))) => {
                 pages.insert(from, page);
-                transfer_page::<_, _, Less>(turn.sets(source), pages).is_some_and(|page| self.next_row(turn, page))
+                transfer_page::<_, _, MutantRules>(turn.sets(source), pages)
+                    .is_some_and(|page| self.next_row(turn, page))
             }
             (Phase::Pulling(..), Event::Timeout) if is_precopy => self.next_step(turn),
             (Phase::Copying(page, (row, value), results), event) => {
@@ -81,7 +82,7 @@ impl Mover {
                 if let Event::Reply(from, Reply::Done(is_stored)) = event {
                     results.insert(from, is_stored);
                 }
-                if !is_copied::<Less>(turn.sets(destination), |node| results.get(&node) == Some(&true)) {
+                if !is_copied::<MutantRules>(turn.sets(destination), |node| results.get(&node) == Some(&true)) {
                     if !has_timed_out && !turn.link.pending.is_empty() {
                         return false;
                     }
@@ -113,7 +114,7 @@ impl Mover {
     /// The mover does not await the removal, so the next move can start while departed rows remain anywhere.
     fn start_step(&mut self, turn: &mut Turn<'_>) -> bool {
         let moving = moving(turn);
-        let phase = match moving.stage.steps::<Less>().get(self.step) {
+        let phase = match moving.stage.steps::<MutantRules>().get(self.step) {
             Some(MoverStep::FenceDestination) => Phase::Fencing(shard_index(moving.destination), BTreeMap::new()),
             Some(MoverStep::FenceSource) => Phase::Fencing(shard_index(moving.source), BTreeMap::new()),
             Some(MoverStep::Precopy | MoverStep::Transfer) => Phase::Pulling(None, BTreeMap::new()),

@@ -118,8 +118,8 @@ impl ShardWorld {
         }
     }
 
-    /// Starts an actor under the current map if it is idle. Then delivers its request to this replica or to the first one, or
-    /// takes its local step.
+    /// Starts an actor under the current map if it is idle. Then delivers its request to this replica or to the first
+    /// one, or takes its local step.
     fn next_step(&self, state: &mut State, actor: usize, to: Option<usize>) {
         if state.actors[actor].job == Job::Idle {
             let (map, knows_layouts) = (state.maps.len() - 1, true);

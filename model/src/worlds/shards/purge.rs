@@ -6,7 +6,7 @@ use trellis_spec::tombstone::Reports;
 
 use super::actor::{Event, Turn};
 use super::replica::{Call, Reply, Row};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Purge {
@@ -38,7 +38,7 @@ impl Purge {
             (_, Event::Start) => self.send(turn, Call::Report(self.row)),
             (Some(reports), Event::Reply(from, Reply::Stamp(held))) if held == self.ballot => {
                 reports.insert(from, held);
-                if reports.allow::<Less>(self.ballot) {
+                if reports.allow::<MutantRules>(self.ballot) {
                     self.reports = None;
                     self.send(turn, Call::Forget(self.row, self.ballot));
                 }

@@ -1,7 +1,7 @@
 //! Layout syncs and repairs. Both are a [`Sync`], which pulls from the older layout or, if there is none, from its own.
 //!
-//! A node stores the rows of a page in any order, so the fence and the gate are stored after the object row of their page.
-//! A sync whose view is rejected stops, and can start again.
+//! A node stores the rows of a page in any order, so the fence and the gate are stored after the object row of their
+//! page. A sync whose view is rejected stops, and can start again.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use trellis_spec::version::{Request, Response};
 use super::actor::{Event, Turn, shard_id};
 use super::replica::{Call, Replica, Reply, Row, Value, View};
 use super::slot::{GATES, Slot, Stored};
-use crate::worlds::rules::{Less, PARTITION};
+use crate::worlds::rules::{MutantRules, PARTITION};
 use crate::worlds::versions::Sender;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,7 +23,7 @@ pub(super) struct Repair {
     pub(super) replica: usize,
     shard: usize,
     view: View,
-    sync: Sync<Slot, Stored, Less>,
+    sync: Sync<Slot, Stored, MutantRules>,
     phase: Phase,
 }
 
@@ -35,7 +35,7 @@ enum Phase {
     Copying(Vec<(Slot, Accepted<Stored>)>, Vec<(Slot, Stamp)>),
     /// About to settle the sync's row through the map, above this stamp.
     ReadingMap(Row, Stamp),
-    Settling(Row, Settle<Value, Less>),
+    Settling(Row, Settle<Value, MutantRules>),
     Storing(Row, Accepted<Value>),
     Finishing,
 }
@@ -47,7 +47,7 @@ impl Repair {
         let me = partition.node(replica);
         Arc::make_mut(&mut turn.state.replicas[replica]).view = view;
         turn.link.repairs = Some(shard);
-        let sources = Sources::of::<Less>(partition.knowledge(view), me, PARTITION, Health::Whole);
+        let sources = Sources::of::<MutantRules>(partition.knowledge(view), me, PARTITION, Health::Whole);
         Repair {
             replica,
             shard,
@@ -95,7 +95,7 @@ impl Repair {
             }
             (&mut Phase::ReadingMap(row, above), Event::Advance) => {
                 turn.read_map();
-                match turn.map().repair_route::<Less>(shard_id(self.shard), row.name()) {
+                match turn.map().repair_route::<MutantRules>(shard_id(self.shard), row.name()) {
                     Some(_) => return self.settle(turn, row, above),
                     None => SyncInput::Rerouted,
                 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::{LayoutVersion, Pulled, is_open, pulled_rows};
@@ -18,7 +18,7 @@ use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionI
 
 use super::Fate;
 use super::slot::{Slot, Stored};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::Sender;
 use crate::worlds::versions::script::Object;
 
@@ -86,8 +86,8 @@ pub(super) enum Call {
     PullAll(Option<Slot>),
     Report(Row),
     Forget(Row, Stamp),
-    /// Requests a digest that omits the tombstones up to this stamp.
-    Digest(Summed),
+    /// Requests a digest of these kinds of rows.
+    Digest(DigestScope),
 }
 
 #[derive(Clone, Debug)]
@@ -162,25 +162,27 @@ impl Replica {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        is_open::<Less>(self.entered, self.synced, self.raised)
+        is_open::<MutantRules>(self.entered, self.synced, self.raised)
     }
 
     pub(super) fn rejects(&self, version: u64) -> bool {
-        self.fence.as_ref().is_some_and(|fence| fence.rejects::<Less>(version))
+        self.fence
+            .as_ref()
+            .is_some_and(|fence| fence.rejects::<MutantRules>(version))
     }
 
     pub(super) fn allows_purge(&self, version: u64, row: Row) -> bool {
-        (self.fence.as_ref()).is_none_or(|fence| fence.allows_purge::<Less>(version, row.name()))
+        (self.fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(version, row.name()))
     }
 
     pub(super) fn has_departed(&self, row: Row) -> bool {
-        let departed = self.fence.as_ref().and_then(Fence::departed::<Less>);
+        let departed = self.fence.as_ref().and_then(Fence::departed::<MutantRules>);
         departed.is_some_and(|keys| keys.contains(row.name()))
     }
 
     /// Stores a settled value, or returns the promise that prevents it.
     pub(super) fn copy(&mut self, row: Row, value: &Accepted<Value>) -> Result<(), Stamp> {
-        match self.cell(row).unwrap_or(&Cell::default()).copy::<Less>(value) {
+        match self.cell(row).unwrap_or(&Cell::default()).copy::<MutantRules>(value) {
             Copied::Held => {}
             Copied::Taken(cell) => self.set(row, Some(cell)),
             Copied::Promised(promised) => return Err(promised),
@@ -188,16 +190,17 @@ impl Replica {
         Ok(())
     }
 
-    /// Serves a request. `may_forget` is the verdict of [`tombstone::may_forget`]. Returns `None` if the replica crashes.
+    /// Serves a request. `may_forget` is the verdict of [`tombstone::may_purge`]. Returns `None` if the replica
+    /// crashes.
     pub(super) fn serve(&mut self, message: &Message, fate: Fate, may_forget: bool) -> Option<Reply> {
         if message.view < self.view {
             return Some(Reply::StaleView(self.view));
         }
         self.view = message.view;
         if let Some(header) = &message.header {
-            self.gate = self.gate.adopted::<Less>(header.gate).unwrap_or(self.gate);
+            self.gate = self.gate.adopted::<MutantRules>(header.gate).unwrap_or(self.gate);
             self.floor = self.floor.max(header.floor);
-            if fate != Fate::CrashBeforeFence && header.fence.replaces::<Less>(self.fence.as_ref()) {
+            if fate != Fate::CrashBeforeFence && header.fence.replaces::<MutantRules>(self.fence.as_ref()) {
                 self.fence = Some(header.fence.clone());
             }
         }
@@ -225,7 +228,7 @@ impl Replica {
             Call::Floor => Reply::Stamp(self.floor),
             Call::Pull(from, keys) => self.pull(*from, keys),
             Call::Copy(row, value) => {
-                Reply::Done(accepts_copies::<Less>(self.entered, self.synced) && self.copy(*row, value).is_ok())
+                Reply::Done(accepts_copies::<MutantRules>(self.entered, self.synced) && self.copy(*row, value).is_ok())
             }
         })
     }
@@ -233,12 +236,12 @@ impl Replica {
     fn serve_key(&mut self, key: u8, sender: Sender, request: &Request<Object>) -> Response<Object> {
         let (rows, clock_ms) = (&mut self.keys[usize::from(key)], self.clock_ms);
         // Only buckets without versioning are deleted, so the request is for a version row.
-        if matches!(request, Request::Row(_, request) if self.gate.gate.refuses::<_, Less>(request)) {
+        if matches!(request, Request::Row(_, request) if self.gate.gate.refuses::<_, MutantRules>(request)) {
             let reply = register::Reply::Gated;
             return Response::Version { reply, clock_ms };
         }
         let intercepted = sender.intercept(&mut self.gate, rows, self.floor, request);
-        intercepted.unwrap_or_else(|| rows.serve::<Less>(self.floor, clock_ms, request).response)
+        intercepted.unwrap_or_else(|| rows.serve::<MutantRules>(self.floor, clock_ms, request).response)
     }
 
     fn scan(&self, from: &[u8]) -> Scanned<u8, Value> {
@@ -259,7 +262,7 @@ impl Replica {
     }
 
     fn forget(&mut self, row: Row, ballot: Stamp) -> bool {
-        let purged = |cell| tombstone::forgotten::<_, Less>(cell, self.floor, ballot);
+        let purged = |cell| tombstone::floor_after_purge::<_, MutantRules>(cell, self.floor, ballot);
         let Some(floor) = self.cell(row).and_then(purged) else {
             return false;
         };

@@ -15,7 +15,8 @@ pub struct Setup {
     pub bucket: Bucket,
     /// Whether a new node replaces a replica of the first shard, and of the second.
     pub layouts: [bool; 2],
-    /// The number of stamps that an operation can use, unless it is versioned. A mover or a repair can use half as many.
+    /// The number of stamps that an operation can use, unless it is versioned. A mover or a repair can use half as
+    /// many.
     pub stamps: u8,
     /// A versioned operation reaches its deadline instead of starting a round beyond this number.
     pub rounds: u32,
@@ -34,8 +35,8 @@ pub struct Setup {
     /// Whether and how local reads are checked.
     pub local: Option<LocalReads>,
     /// Steps that lead to a rare situation, from which the search starts. `move` starts a move, `2` is the next step of
-    /// actor 2, `2>X1` delivers its request to node 1 of the first shard, `2*` runs it until it stops, `2!` crashes it, and
-    /// `2@Y1` makes it start a repair or a comparison of that replica.
+    /// actor 2, `2>X1` delivers its request to node 1 of the first shard, `2*` runs it until it stops, `2!` crashes it,
+    /// and `2@Y1` makes it start a repair or a comparison of that replica.
     pub opening: &'static str,
 }
 

@@ -35,8 +35,8 @@ pub(super) const GATES: Range<Slot> = Slot::Fence..Slot::Object(Row {
     id: RowId::Current,
 });
 
-/// This node ends its first page after the gate, as if other rows followed. Depending on the quorum, a sync therefore pulls
-/// the fence either together with the first object row or before it.
+/// This node ends its first page after the gate, as if other rows followed. Depending on the quorum, a sync therefore
+/// pulls the fence either together with the first object row or before it.
 const SHORT_PAGES: NodeId = NodeId(3);
 
 impl Slot {
@@ -78,8 +78,8 @@ impl register::Value for Stored {
 }
 
 impl Replica {
-    /// The page that this replica, which is `node`, returns: the fence and the gate unless it starts after them, and one
-    /// object row.
+    /// The page that this replica, which is `node`, returns: the fence and the gate unless it starts after them, and
+    /// one object row.
     pub(super) fn page(&self, node: NodeId, from: Option<Slot>) -> Pulled<Slot, Stored> {
         let fence = (self.fence.clone()).map(|fence| (Slot::Fence, cell(fence.ballot(), Stored::Fence(fence))));
         let GateState { gate, ballot } = self.gate;

@@ -8,7 +8,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BucketState;
 use trellis_spec::shard::{Change, ShardMap};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{self, Inward};
+use trellis_spec::tombstone::{self, SyncActivity};
 
 use super::actor::{Actor, Event, Job, Turn, is_quorum, shard_id};
 use super::client::{History, Operation};
@@ -18,7 +18,7 @@ use super::purge::Purge;
 use super::repair::Repair;
 use super::replica::{Call, Message, Replica, Reply, View};
 use super::{Action, Fate, Role, SHARDS, ShardWorld};
-use crate::worlds::rules::{Less, PARTITION};
+use crate::worlds::rules::{MutantRules, PARTITION};
 
 const SECOND_LAYOUT: LayoutVersion = LayoutVersion(2);
 
@@ -58,7 +58,7 @@ impl State {
     }
 
     fn changed_map(&self, change: Change) -> Option<ShardMap> {
-        self.map().changed::<Less>(change, &self.bucket, self.gate).ok()
+        self.map().changed::<MutantRules>(change, &self.bucket, self.gate).ok()
     }
 
     pub(super) fn change_map(&mut self, change: Change) {
@@ -148,7 +148,7 @@ impl ShardWorld {
                     let version = stored.fence.as_ref().map_or(0, |fence| fence.version);
                     let rows = stored.rows().enumerate();
                     let tombstones = rows.filter(|(_, (row, cell))| {
-                        tombstone::deleted(cell).is_some() && stored.allows_purge(version, *row)
+                        tombstone::tombstone_ballot(cell).is_some() && stored.allows_purge(version, *row)
                     });
                     actions.extend(tombstones.map(|(row, _)| Action::StartPurge { actor, replica, row }));
                 }
@@ -319,11 +319,17 @@ impl ShardWorld {
             let (known, me) = (partition.knowledge(message.view), partition.node(message.to));
             let view = known.view(PARTITION);
             let inward = if state.is_repairing(message.to) {
-                Inward::Pulling
+                SyncActivity::Pulling
             } else {
-                Inward::Quiet
+                SyncActivity::Quiet
             };
-            tombstone::may_forget::<Less>(known, me, PARTITION, view, Inward::of(inward, stored.synced, view.hi))
+            tombstone::may_purge::<MutantRules>(
+                known,
+                me,
+                PARTITION,
+                view,
+                SyncActivity::of(inward, stored.synced, view.hi),
+            )
         };
         Arc::make_mut(&mut state.replicas[message.to]).serve(message, fate, may_forget)
     }

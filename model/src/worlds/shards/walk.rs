@@ -1,17 +1,18 @@
 //! Random walks that run one agent at a time, in bursts.
 //!
-//! Most defects need one actor to stall in the middle of a round while a move, a purge or a layout change completes. Each
-//! agent therefore pauses before every burst, for a time that ranges from nothing to the whole walk. One replica of each shard
-//! is unlikely to be reached during a burst. Only the states at the end of a burst are counted.
+//! Most defects need one actor to stall in the middle of a round while a move, a purge or a layout change completes.
+//! Each agent therefore pauses before every burst, for a time that ranges from nothing to the whole walk. One replica
+//! of each shard is unlikely to be reached during a burst. Only the states at the end of a burst are counted.
 //!
-//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it first.
+//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
+//! first.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::state::State;
 use super::{Action, Fate, PROPERTY, ShardWorld, WITNESSES};
-use crate::search::check::{Dice, Failure, Report};
+use crate::search::check::{Failure, Report, Rng};
 
 const BURSTS_MAX: usize = 80;
 /// A purge that cannot succeed is retried forever, so a walk also ends when it has repeated this many states.
@@ -29,7 +30,7 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Stri
     let (mut met, mut depth, mut failure) = (0, 0, None);
     let initial = world.initial_state();
     for seed in (seed..).take(walks) {
-        let rng = &mut Dice(seed);
+        let rng = &mut Rng(seed);
         let mut ranks: Vec<u64> = (1..=world.roles.len() as u64).collect();
         for at in (world.prelude + 1..ranks.len()).filter(|_| world.setup.skews_clocks) {
             ranks.swap(at, world.prelude + rng.below((at - world.prelude + 1) as u64) as usize);
@@ -68,13 +69,13 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Stri
     }
 }
 
-fn pause(rng: &mut Dice) -> u64 {
+fn pause(rng: &mut Rng) -> u64 {
     let bound = pick(rng, &PAUSES, &|_| 1);
     1 + rng.below(bound)
 }
 
 /// Runs the agent whose pause ends first. An agent that cannot act pauses again. Returns `false` if none can.
-fn burst(world: &ShardWorld, rng: &mut Dice, due: &mut [u64], state: &mut State, path: &mut Vec<Action>) -> bool {
+fn burst(world: &ShardWorld, rng: &mut Rng, due: &mut [u64], state: &mut State, path: &mut Vec<Action>) -> bool {
     let (mut agents, mut actions) = (Vec::from_iter(0..world.agents()), Vec::new());
     agents.sort_by_key(|agent| due[*agent]);
     let Some(at) = agents.iter().position(|agent| {
@@ -137,7 +138,7 @@ fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
     }
 }
 
-fn pick<T: Copy>(rng: &mut Dice, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
     let mut roll = rng.below(choices.iter().map(|choice| weight(*choice)).sum());
     for choice in choices {
         match roll.checked_sub(weight(*choice)) {

@@ -26,7 +26,8 @@ pub enum Guarantee {
     Ordered,
     /// V4: the history is linearizable, including listings.
     AtomicListing,
-    /// V5: a version with an acknowledged lock is live and locked on every quorum, unless a client lifts or bypasses the lock.
+    /// V5: a version with an acknowledged lock is live and locked on every quorum, unless a client lifts or bypasses
+    /// the lock.
     Locked,
     /// V2: a new owner can settle any row of the key, regardless of the rows that it has obtained so far.
     Syncable,

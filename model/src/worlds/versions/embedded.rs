@@ -23,7 +23,7 @@ impl VersionWorld {
         VersionWorld {
             script,
             setup,
-            lacks: None,
+            missing_guard: None,
             expected: None,
         }
     }
@@ -51,8 +51,8 @@ impl VersionWorld {
         )
     }
 
-    /// Extends the script and the history with consecutive GETs. Each has the bit set of the operations that precede it, and
-    /// its result.
+    /// Extends the script and the history with consecutive GETs. Each has the bit set of the operations that precede
+    /// it, and its result.
     pub(crate) fn with_reads(
         &self,
         history: &State,

@@ -1,7 +1,7 @@
 //! Enabling versioning: the gate of each replica, and coordinators that still take the bucket to be unversioned.
 //!
-//! The bucket is first unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate is
-//! written except by adoption, so a coordinator can work from any of these states at any time.
+//! The bucket is first unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate
+//! is written except by adoption, so a coordinator can work from any of these states at any time.
 
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
@@ -14,7 +14,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Condition, KeyRows, Outcome, Request, Response, RowId, Version, VersionId};
 
 use super::script::{Expect, Kind, Object, Unversioned};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 type Legacy = Version<Object>;
 
@@ -30,9 +30,9 @@ pub(crate) enum Sender {
 /// An operation on the object's row, as a bucket without versioning runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum StaleOperation {
-    Put(Write<Legacy, Less>),
-    PutIf(Conditional<Legacy, Replace, Less>),
-    Get(Read<Legacy, Less>),
+    Put(Write<Legacy, MutantRules>),
+    PutIf(Conditional<Legacy, Replace, MutantRules>),
+    Get(Read<Legacy, MutantRules>),
 }
 
 /// Replaces the object if it is the expected one.
@@ -49,8 +49,8 @@ impl Change<Legacy> for Replace {
 }
 
 impl Sender {
-    /// The state in which a coordinator would run this operation. With `suspends_last`, versioning is enabled before it is
-    /// suspended.
+    /// The state in which a coordinator would run this operation. With `suspends_last`, versioning is enabled before it
+    /// is suspended.
     pub(super) fn of(kind: Kind, suspends_last: bool) -> Self {
         if matches!(kind, Kind::Unversioned(_)) {
             return Sender::Unversioned;
@@ -73,17 +73,19 @@ impl Sender {
         request: &Request<Object>,
     ) -> Option<Response<Object>> {
         if let Sender::Versioned(carried) = self {
-            *gate = gate.adopted::<Less>(carried).unwrap_or(*gate);
+            *gate = gate.adopted::<MutantRules>(carried).unwrap_or(*gate);
         }
         let Request::Row(row, request) = request else {
             return None;
         };
         let reply = match (self, request) {
-            (Sender::Versioned(carried), _) if gate.refuses_versioned::<_, Less>(carried, request) => Reply::Gated,
-            (Sender::Unversioned, _) if gate.gate.refuses_unversioned::<_, Less>(request) => Reply::Gated,
+            (Sender::Versioned(carried), _) if gate.refuses_versioned::<_, MutantRules>(carried, request) => {
+                Reply::Gated
+            }
+            (Sender::Unversioned, _) if gate.gate.refuses_unversioned::<_, MutantRules>(request) => Reply::Gated,
             (Sender::Unversioned, register::Request::Write(_)) => {
                 let cell = rows.versions.get(&VersionId::Null).cloned().unwrap_or_default();
-                let served = cell.serve::<Less>(floor, request);
+                let served = cell.serve::<MutantRules>(floor, request);
                 rows.versions.extend(served.changed.map(|cell| (VersionId::Null, cell)));
                 served.reply
             }
@@ -114,7 +116,7 @@ impl StaleOperation {
 
     /// `gate` combines the gates in all replies so far. A request that has to be repeated as a versioned one ends here.
     pub(super) fn on(&mut self, input: register::Input<Legacy>, gate: Gate) -> register::Step<Legacy, Outcome<Object>> {
-        let is_valid_read = !gate.invalidates_unversioned_read::<Less>();
+        let is_valid_read = !gate.invalidates_unversioned_read::<MutantRules>();
         let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
         match self {
             StaleOperation::Put(write) => finish(write.on(input), |outcome| match outcome {
@@ -122,7 +124,9 @@ impl StaleOperation {
                 WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
             }),
             StaleOperation::PutIf(swap) => finish(swap.on(input), |outcome| match outcome {
-                ConditionalOutcome::Written(_) if !gate.invalidates_unversioned_swap::<Less>() => Outcome::Completed,
+                ConditionalOutcome::Written(_) if !gate.invalidates_unversioned_swap::<MutantRules>() => {
+                    Outcome::Completed
+                }
                 ConditionalOutcome::Refused(row) if is_valid_read => Outcome::PreconditionFailed(version(row)),
                 ConditionalOutcome::Written(_)
                 | ConditionalOutcome::Refused(_)

@@ -1,11 +1,11 @@
 //! The sequential specification of a versioned key, and a linearizability checker that tries every order.
 //!
-//! The state of the key is a set of versions, and the current version is the one with the highest stamp. An acknowledged
-//! PUT adds a version that becomes current. An unacknowledged attempt of an unconditional PUT may add its version at any
-//! time after the PUT started, in the position of its stamp. So may a conditional PUT of the null version whose outcome is
-//! unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace the null version at any
-//! time. Any other operation with an unknown outcome takes effect at most once.
-//! The lock rules are restated here, so that they are checked against the implementation in `spec`.
+//! The state of the key is a set of versions, and the current version is the one with the highest stamp. An
+//! acknowledged PUT adds a version that becomes current. An unacknowledged attempt of an unconditional PUT may add its
+//! version at any time after the PUT started, in the position of its stamp. So may a conditional PUT of the null
+//! version whose outcome is unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace
+//! the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock rules
+//! are restated here, so that they are checked against the implementation in `spec`.
 
 use std::collections::BTreeSet;
 
@@ -83,8 +83,8 @@ pub(super) fn is_linearizable(world: &VersionWorld, state: &State, listings: Lis
     extends(world, &events, &key, (required, 0, 0), &mut BTreeSet::new())
 }
 
-/// Whether an event can be needed to explain the history. An unacknowledged attempt with a stamped ID is needed only if a
-/// response returned it, or if a successful condition can rest on it. Omitting an optional event can only reject more
+/// Whether an event can be needed to explain the history. An unacknowledged attempt with a stamped ID is needed only if
+/// a response returned it, or if a successful condition can rest on it. Omitting an optional event can only reject more
 /// histories, so this optimisation cannot hide a violation.
 fn can_matter(world: &VersionWorld, state: &State, event: &Event<'_>) -> bool {
     let (Kind::Put | Kind::PutMarker, None, Some(version)) = (event.kind, event.response, &event.version) else {
@@ -100,7 +100,7 @@ fn can_matter(world: &VersionWorld, state: &State, event: &Event<'_>) -> bool {
 }
 
 fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, events: &mut Vec<Event<'a>>) {
-    // A retry that reports the version of another request says nothing about its own attempts.
+    // A retry that reports the version of another request reveals nothing about its own attempts.
     let outcome = call.outcome().filter(|_| call.created() == call.acknowledged());
     let response = outcome.filter(|outcome| !matches!(outcome, Outcome::Unknown | Outcome::Unavailable));
     let may_take_effect = matches!(outcome, None | Some(Outcome::Unknown));

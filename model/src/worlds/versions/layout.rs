@@ -1,7 +1,7 @@
 //! A layout change from the replicas ABC to BCD, in which D obtains the rows of the key one at a time, in any order.
 //!
-//! Claims C6 and C7 check the transition itself, so its steps are atomic here: all coordinators and replicas adopt a view
-//! at once, and D copies or settles a row in one step. Operations run between these steps.
+//! Claims C6 and C7 check the transition itself, so its steps are atomic here: all coordinators and replicas adopt a
+//! view at once, and D copies or settles a row in one step. Operations run between these steps.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::replica::serve;
 use super::state::State;
 use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 const NEW_OWNER: usize = REPLICAS;
 /// Without competition, settling needs no more rounds than one rejection by each replica and two successful phases.
@@ -106,7 +106,10 @@ pub(super) fn sync_row(state: &mut State, at: usize, excluded: usize) {
     let cell = |replica: usize| state.replicas[replica].cell(row).cloned().unwrap_or_default();
     let ([one, other], own) = (sources.map(cell), cell(NEW_OWNER));
     if one.ballot() == other.ballot() && !one.is_outbid() && !other.is_outbid() {
-        match one.accepted.map_or(Copied::Held, |value| own.copy::<Less>(&value)) {
+        match one
+            .accepted
+            .map_or(Copied::Held, |value| own.copy::<MutantRules>(&value))
+        {
             Copied::Held => return,
             Copied::Taken(cell) => return Arc::make_mut(&mut state.replicas[NEW_OWNER]).set(row, Some(cell)),
             Copied::Promised(_) => {}

@@ -1,11 +1,11 @@
 //! One versioned key on three replicas, with the replicas and coordinators of [`trellis_spec::version`].
 //!
 //! A request can be lost, delayed beyond the end of its operation, or served with its response lost and then served
-//! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives later
-//! is equivalent to a coordinator that pauses. A coordinator that crashes is one that takes no further step.
+//! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives
+//! later is equivalent to a coordinator that pauses. A coordinator that crashes is one that takes no further step.
 //!
-//! All sizes and mutants share one instantiation of the protocol, because [`Less`](super::rules::Less) selects the
-//! missing guard at run time.
+//! All sizes and mutants share one instantiation of the protocol, because [`MutantRules`](super::rules::MutantRules)
+//! selects the missing guard at run time.
 
 pub mod attempts;
 mod check;
@@ -82,7 +82,7 @@ pub struct Setup {
 pub struct VersionWorld {
     script: Script,
     setup: Setup,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
     /// The exception that this world does not tolerate.
     expected: Option<Exception>,
 }
@@ -164,12 +164,12 @@ impl fmt::Display for Setup {
 }
 
 impl VersionWorld {
-    pub(crate) fn new(script: &'static str, setup: Setup, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &'static str, setup: Setup, missing_guard: Option<Flaw>) -> Self {
         let script = Script::parse(script).expect("scripts of claims are well formed");
         VersionWorld {
             script,
             setup,
-            lacks,
+            missing_guard,
             expected: None,
         }
     }
@@ -185,7 +185,7 @@ impl VersionWorld {
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
     }
 
     fn nodes(&self) -> usize {
@@ -220,7 +220,7 @@ impl VersionWorld {
         let mut actions: Vec<Action> = (0..state.late.len()).map(Action::DeliverLate).collect();
         for (replica, stored) in state.replicas.iter().enumerate().filter(|_| self.setup.purges) {
             for (tombstone, (row, ballot)) in state.purgeable.iter().enumerate() {
-                let is_stored = stored.cell(*row).and_then(tombstone::deleted) == Some(*ballot);
+                let is_stored = stored.cell(*row).and_then(tombstone::tombstone_ballot) == Some(*ballot);
                 actions.extend(is_stored.then_some(Action::Purge { replica, tombstone }));
             }
             actions.extend((stored.floor < state.highest_ballot()).then_some(Action::RaiseFloor(replica)));
@@ -231,8 +231,8 @@ impl VersionWorld {
         actions
     }
 
-    /// Whether swapping this replica with an earlier one leaves the state unchanged. Delivering a request to either then
-    /// leads to symmetric states, so only the earlier one is explored.
+    /// Whether swapping this replica with an earlier one leaves the state unchanged. Delivering a request to either
+    /// then leads to symmetric states, so only the earlier one is explored.
     fn has_earlier_twin(&self, state: &State, replica: usize) -> bool {
         let late = |to: usize| {
             state

@@ -10,7 +10,7 @@ use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionI
 use super::Setup;
 use super::gate::Sender;
 use super::script::{NOW_MS, Object, RETAIN_UNTIL_MS};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
@@ -101,9 +101,15 @@ pub(super) fn serve(
         return response;
     }
     if let (Request::Scan(window), true) = (request, replica.cuts_scans) {
-        return Response::Scan(replica.rows.snapshot::<Less>(Window { limit: 1, ..*window }, None));
+        return Response::Scan(
+            replica
+                .rows
+                .snapshot::<MutantRules>(Window { limit: 1, ..*window }, None),
+        );
     }
-    let served = replica.rows.serve::<Less>(replica.floor, replica.clock_ms, request);
+    let served = replica
+        .rows
+        .serve::<MutantRules>(replica.floor, replica.clock_ms, request);
     if let Some(mut durable) = before {
         for row in served.transaction {
             durable.set(row, replica.cell(row).cloned());

@@ -1,7 +1,7 @@
 //! Scripts: the operations that clients run on one versioned key.
 //!
-//! `;` separates the operations of one client, and `|` separates clients. Operations are numbered from 0 in the order in
-//! which they are written. Operations before a `:` run first, one at a time and without faults.
+//! `;` separates the operations of one client, and `|` separates clients. Operations are numbered from 0 in the order
+//! in which they are written. Operations before a `:` run first, one at a time and without faults.
 //!
 //! | Operation | Meaning |
 //! |---|---|
@@ -21,9 +21,9 @@
 //! | `V`, `VNM`, `VM`*n*, `Q` | PUT, conditional PUT and GET by a coordinator that takes the bucket to be unversioned |
 //! | `Z` | Reconcile the key before the null version is locked. The next operation runs only if this one succeeds. |
 //!
-//! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a condition
-//! the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations that end in
-//! `+` share one operation ID, like the retries of one request.
+//! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a
+//! condition the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations
+//! that end in `+` share one operation ID, like the retries of one request.
 
 use trellis_spec::register::Value;
 use trellis_spec::version::Condition;

@@ -19,7 +19,7 @@ use super::script::{Expect, Kind, Object, Target};
 use super::task::Task;
 use super::{Action, REPLICAS, VersionWorld};
 use crate::worlds::exception::Exception;
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// A state of the world.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -260,7 +260,7 @@ impl VersionWorld {
             Action::Purge { replica, tombstone } => {
                 let (row, ballot) = state.purgeable[tombstone];
                 let replica = Arc::make_mut(&mut state.replicas[replica]);
-                let purged = |cell| tombstone::forgotten::<_, Less>(cell, replica.floor, ballot);
+                let purged = |cell| tombstone::floor_after_purge::<_, MutantRules>(cell, replica.floor, ballot);
                 if let Some(floor) = replica.cell(row).and_then(purged) {
                     replica.floor = floor;
                     replica.set(row, None);
@@ -304,8 +304,8 @@ impl VersionWorld {
         }
     }
 
-    /// Serves an operation's request. An operation starts when its first request arrives, because an earlier start would
-    /// only allow more linearizations.
+    /// Serves an operation's request. An operation starts when its first request arrives, because an earlier start
+    /// would only allow more linearizations.
     fn serve_call(&self, state: &mut State, op: usize, replica: usize, crashes: bool) -> Option<Response<Object>> {
         if let Progress::Waiting(clock_us) = state.calls[op].progress {
             self.start(state, op, clock_us);
@@ -316,7 +316,7 @@ impl VersionWorld {
 
     /// The quorum that an operation needs among these replicas.
     pub(crate) fn quorum(&self, op: usize, sets: ReplicaSets) -> ReplicaSets {
-        match self.script.lines[op].kind == Kind::PrepareNullLock && null_lock_needs_all_replicas::<Less>() {
+        match self.script.lines[op].kind == Kind::PrepareNullLock && null_lock_needs_all_replicas::<MutantRules>() {
             true => ReplicaSets::new(sets.members().into_iter().map(|node| vec![node]).collect()),
             false => sets,
         }
@@ -431,7 +431,7 @@ impl VersionWorld {
 fn collect_purgeable(state: &mut State) {
     let active = &state.replicas[usize::from(state.transition.view == View::New)..];
     for row in active[0].row_ids() {
-        let tombstone = |replica: &Arc<Replica>| replica.cell(row).and_then(tombstone::deleted);
+        let tombstone = |replica: &Arc<Replica>| replica.cell(row).and_then(tombstone::tombstone_ballot);
         if let Some(ballot) = tombstone(&active[0])
             && active.iter().all(|replica| tombstone(replica) == Some(ballot))
             && let Err(at) = state.purgeable.binary_search(&(row, ballot))

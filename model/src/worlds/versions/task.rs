@@ -9,13 +9,13 @@ use trellis_spec::version::{Command, Input, Operation, Outcome, Request, Respons
 
 use super::gate::{StaleOperation, finish};
 use super::script::{Expect, Object};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 /// A client's command, the maintenance of one row, or an unversioned operation with the gates that it has encountered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Task {
-    Command(Box<Operation<Object, Expect, Less>>),
-    Settle(RowId, Box<Settle<Version<Object>, Less>>),
+    Command(Box<Operation<Object, Expect, MutantRules>>),
+    Settle(RowId, Box<Settle<Version<Object>, MutantRules>>),
     Unversioned(Box<StaleOperation>, Gate),
 }
 

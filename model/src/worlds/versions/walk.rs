@@ -4,14 +4,15 @@
 //! operation to stall in the middle of a round while others run to completion on a particular quorum. A burst therefore
 //! runs one operation for a random number of steps, with one replica unreachable, and then often suspends it.
 //!
-//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it first.
+//! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
+//! first.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::state::State;
 use super::{Action, VersionWorld, WITNESSES};
-use crate::search::check::{Dice, Failure, Report};
+use crate::search::check::{Failure, Report, Rng};
 
 const BURSTS_MAX: usize = 60;
 const BURST_LENGTHS: [u64; 12] = [1, 1, 1, 2, 2, 3, 4, 5, 7, 60, 60, 60];
@@ -21,7 +22,7 @@ const SUSPENDED: u64 = 1;
 
 struct Walk<'a> {
     world: &'a VersionWorld,
-    rng: Dice,
+    rng: Rng,
     state: State,
     path: Vec<Action>,
     visited: &'a mut HashSet<u64>,
@@ -33,7 +34,7 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<St
     let mut unseen = WITNESSES.to_vec();
     let (mut met, mut depth, mut failure) = (0, 0, None);
     for seed in (seed..).take(walks) {
-        let mut rng = Dice(seed);
+        let mut rng = Rng(seed);
         let mut ranks = world.script_order();
         if world.setup.skews_clocks {
             for at in world.script.prelude + 1..ranks.len() {

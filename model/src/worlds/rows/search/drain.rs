@@ -1,10 +1,13 @@
-//! Progress: does everything finish once operations stop competing?
+//! Progress: everything finishes once operations stop competing.
 //!
-//! "Eventually" over all schedules is false of any such protocol, for coordinators can overtake each other forever; and
-//! checkers are unreliable about it on cycles. So progress is two claims about single states. *Nothing is stuck*: a
-//! state in which nothing can happen any more is one in which every client was answered. *It drains*: from every state,
-//! if the operations go on one after another, each with stamps above all others and all live replicas answering, each is
-//! answered within a few rounds, and none of those that may take more than one stamp with an unknown outcome.
+//! No such protocol terminates under all schedules, because coordinators can overtake each other forever. Model
+//! checkers are also unreliable for liveness properties on cycles. Progress is therefore checked as two properties of
+//! single states:
+//!
+//! - *No deadlock.* If no action is enabled, every client has received a response.
+//! - *Obstruction freedom.* From every state, if the operations continue one at a time, each with stamps above all
+//!   others and with all live replicas replying, then each returns within a few rounds. An operation that may retry
+//!   with a new stamp does not end without a result.
 
 use std::sync::Arc;
 
@@ -14,57 +17,62 @@ use trellis_spec::layout::LayoutVersion;
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Action, Column, Fusion, Learning, Progress, Resend, Restamp, Settlers, State, World};
 
-/// More steps than any operation needs that is left alone.
-const STEPS_ALONE: usize = 100;
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{operations_finish as it_drains, transition_finishes as it_moves_on};
 
-/// More rounds than layouts need to follow each other.
+/// An upper bound on the steps of an operation without contention.
+const STEPS_MAX: usize = 100;
+
+/// An upper bound on the passes that a sequence of layout changes needs.
 const PASSES: usize = 6;
 
-/// Is every client answered where nothing can happen any more?
+/// Whether some action is enabled, or every client has received a response.
 pub fn nothing_is_stuck(world: &World, state: &State) -> bool {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
     !actions.is_empty() || state.is_over()
 }
 
-/// Does every operation finish if each is left alone in turn?
-pub fn it_drains(world: &World, state: &State) -> bool {
-    let mut patient = world.clone();
-    patient.retries = u8::MAX;
-    patient.restamp = Restamp::CloseOrFar;
+/// Whether every operation finishes if the operations run one at a time.
+pub fn operations_finish(world: &World, state: &State) -> bool {
+    let mut relaxed = world.clone();
+    relaxed.retries = u8::MAX;
+    relaxed.restamp = Restamp::CloseOrFar;
     let mut state = state.clone();
-    (0..state.ops.len()).all(|op| finishes(&patient, &mut state, op as u8))
+    (0..state.ops.len()).all(|op| finishes(&relaxed, &mut state, op as u8))
 }
 
-/// Does the newest layout become the only active one, and does every operation finish, if the live nodes are left alone?
-pub fn it_moves_on(world: &World, state: &State) -> bool {
-    let mut patient = world.clone();
-    patient.retries = u8::MAX;
-    patient.restamp = Restamp::CloseOrFar;
-    patient.resend = Resend::Allowed;
-    patient.fusion = Fusion::Fused;
-    patient.learning = Learning::Anyone;
-    patient.settlers = Settlers::Any;
+/// Whether, without further faults or contention, the newest layout becomes the only active one and every operation
+/// finishes.
+pub fn transition_finishes(world: &World, state: &State) -> bool {
+    let mut relaxed = world.clone();
+    relaxed.retries = u8::MAX;
+    relaxed.restamp = Restamp::CloseOrFar;
+    relaxed.resend = Resend::Allowed;
+    relaxed.fusion = Fusion::Fused;
+    relaxed.learning = Learning::Anyone;
+    relaxed.settlers = Settlers::Any;
     let mut state = state.clone();
-    patient.take_up_deletions(&mut state);
-    // Syncs that took too many stamps may go on.
-    patient.tidy(&mut state);
+    relaxed.restart_deletions(&mut state);
+    // Restart the syncs that had reached their limit of stamps.
+    relaxed.normalize(&mut state);
     (0..PASSES).any(|_| {
-        pass(&patient, &mut state);
-        has_moved(&patient, &state)
+        pass(&relaxed, &mut state);
+        has_moved(&relaxed, &state)
     })
 }
 
-/// Everything that can happen once without faults: layouts are heard of, then one operation after the other, newest
-/// layouts' syncs included, then old layouts retire.
+/// One pass without faults: nodes learn of layouts, the syncs and operations run one at a time, and old layouts are
+/// retired.
 fn pass(world: &World, state: &mut State) {
-    let carry = |action: &Action| matches!(action, Action::Learn { .. } | Action::Decide);
-    exhaust(world, state, carry);
+    let is_wanted = |action: &Action| matches!(action, Action::Learn { .. } | Action::Decide);
+    exhaust(world, state, is_wanted);
     for op in (0..state.ops.len()).rev() {
         finishes(world, state, op as u8);
     }
-    let carry = |action: &Action| matches!(action, Action::Retire { .. } | Action::Drop { .. });
-    exhaust(world, state, carry);
+    let is_wanted = |action: &Action| matches!(action, Action::Retire { .. } | Action::Drop { .. });
+    exhaust(world, state, is_wanted);
 }
 
 fn exhaust(world: &World, state: &mut State, wanted: impl Fn(&Action) -> bool) {
@@ -84,18 +92,18 @@ fn exhaust(world: &World, state: &mut State, wanted: impl Fn(&Action) -> bool) {
 fn has_moved(world: &World, state: &State) -> bool {
     let last = LayoutVersion(world.layouts.len() as u64);
     let settled = |(index, column): (usize, &Arc<Column>)| {
-        let alone = column.seat.view.lo == last && column.seat.synced == last;
-        column.dead || !world.holds(last, index) || alone
+        let is_current = column.seat.view.lo == last && column.seat.synced == last;
+        column.dead || !world.holds(last, index) || is_current
     };
     state.is_over() && state.columns.iter().enumerate().all(settled)
 }
 
 fn finishes(world: &World, state: &mut State, op: u8) -> bool {
-    let at_work = |state: &State| matches!(state.ops[usize::from(op)].progress, Progress::Running(_));
-    if !at_work(state) {
+    let is_running = |state: &State| matches!(state.ops[usize::from(op)].progress, Progress::Running(_));
+    if !is_running(state) {
         return matches!(state.ops[usize::from(op)].progress, Progress::Told { .. });
     }
-    for _ in 0..STEPS_ALONE {
+    for _ in 0..STEPS_MAX {
         let Some(action) = next(world, state, op) else {
             return false;
         };
@@ -103,14 +111,15 @@ fn finishes(world: &World, state: &mut State, op: u8) -> bool {
             Some(next) => *state = next,
             None => return false,
         }
-        if !at_work(state) {
-            return told(state, op) != Some(&Outcome::Nothing);
+        if !is_running(state) {
+            return outcome(state, op) != Some(&Outcome::Nothing);
         }
     }
     false
 }
 
-/// What happens next where only `op` is served: a stamp above all others, then answers, then no more patience.
+/// The next step if only `op` runs. In order of preference: a stamp above all others, a reply, or the straggler
+/// timeout.
 fn next(world: &World, state: &State, op: u8) -> Option<Action> {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
@@ -123,11 +132,11 @@ fn next(world: &World, state: &State, op: u8) -> Option<Action> {
     let deadline = Action::GiveUp { op };
     let found = actions.iter().copied().find(deliver);
     let found = found.or(actions.contains(&patience).then_some(patience));
-    // Who has asked only nodes that are lost by now hears nothing any more.
+    // An operation that waits only for lost nodes can only reach its deadline.
     found.or((world.force.is_some() && actions.contains(&deadline)).then_some(deadline))
 }
 
-fn told(state: &State, op: u8) -> Option<&Outcome> {
+fn outcome(state: &State, op: u8) -> Option<&Outcome> {
     match &state.ops[usize::from(op)].progress {
         Progress::Told { outcome, .. } => Some(outcome),
         Progress::Waiting | Progress::Running(_) => None,

@@ -1,4 +1,4 @@
-//! Searching worlds of rows, and what must be true of every state.
+//! The searches of row worlds, and the invariants and progress properties that they check.
 
 pub mod drain;
 pub mod invariant;
@@ -7,19 +7,22 @@ mod strides;
 use stateright::{Model, Path};
 
 use super::{Action, State, World};
-use crate::search::check::{Dice, Failure, Report, Search, explore};
+use crate::search::check::{Failure, Report, Rng, Search, explore};
 
-/// Steps of a biased walk.
+/// The maximum number of steps in a biased walk.
 pub(crate) const LONGEST_WALK: usize = 160;
 
-/// A way through a world.
+/// A path through a world.
 pub type Trace = Path<State, Action>;
 
-/// The way to a failure; in words where it cannot be walked again.
-pub type Way = Result<Trace, String>;
+/// The path to a violation, or a description of its steps if it cannot be replayed.
+pub type FailureTrace = Result<Trace, String>;
 
-/// Searches until all is seen or something fails.
-pub fn search(world: &World, search: Search) -> Report<Way> {
+#[doc(hidden)]
+pub use self::FailureTrace as Way;
+
+/// Searches a world until the search is complete or a property is violated.
+pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
     match search {
         Search::Biased { seed, walks } => walk(world, seed, walks),
         Search::Strides => strides::search(&world.clone().apart()),
@@ -29,15 +32,15 @@ pub fn search(world: &World, search: Search) -> Report<Way> {
     }
 }
 
-/// Biased walks. They remember no states, so `unique` counts all that were met.
-fn walk(world: &World, seed: u64, walks: usize) -> Report<Way> {
-    let mut dice = Dice(seed);
+/// Runs biased random walks. They do not record states, so `unique` counts every visit.
+fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
+    let mut rng = Rng(seed);
     let properties = world.properties();
     let starts = world.init_states();
     let mut seen = vec![false; properties.len()];
     let (mut met, mut depth) = (0, 0);
     for _ in 0..walks {
-        let start = starts[dice.below(starts.len() as u64) as usize].clone();
+        let start = starts[rng.below(starts.len() as u64) as usize].clone();
         let mut state = start.clone();
         let mut steps = Vec::new();
         loop {
@@ -46,17 +49,17 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<Way> {
                 let holds = (property.condition)(world, &state);
                 seen[index] |= holds;
                 if property.expectation.discovery_is_failure() && !holds {
-                    let trace = Path::from_actions(world, start, &steps).expect("it was walked");
+                    let trace = Path::from_actions(world, start, &steps).expect("the walk took these steps");
                     let failure = Failure {
                         property: property.name,
                         way: Ok(trace),
                     };
-                    return walked(met, steps.len(), Some(failure), Vec::new());
+                    return walk_report(met, steps.len(), Some(failure), Vec::new());
                 }
             }
             let mut actions = Vec::new();
             world.actions(&state, &mut actions);
-            let Some(action) = choose(&mut dice, &actions) else {
+            let Some(action) = choose(&mut rng, &actions) else {
                 break;
             };
             if steps.len() == LONGEST_WALK {
@@ -64,16 +67,21 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<Way> {
             }
             state = world
                 .next_state(&state, action)
-                .expect("worlds refuse no action they offer");
+                .expect("an enabled action has a next state");
             steps.push(action);
         }
         depth = depth.max(steps.len());
     }
     let never = properties.iter().zip(seen).filter(|(_, seen)| !seen);
-    walked(met, depth, None, never.map(|(property, _)| property.name).collect())
+    walk_report(met, depth, None, never.map(|(property, _)| property.name).collect())
 }
 
-fn walked(met: usize, depth: usize, failure: Option<Failure<Way>>, never: Vec<&'static str>) -> Report<Way> {
+fn walk_report(
+    met: usize,
+    depth: usize,
+    failure: Option<Failure<FailureTrace>>,
+    never: Vec<&'static str>,
+) -> Report<FailureTrace> {
     Report {
         unique: met,
         met,
@@ -84,9 +92,9 @@ fn walked(met: usize, depth: usize, failure: Option<Failure<Way>>, never: Vec<&'
     }
 }
 
-pub(crate) fn choose(dice: &mut Dice, actions: &[Action]) -> Option<Action> {
+pub(crate) fn choose(rng: &mut Rng, actions: &[Action]) -> Option<Action> {
     let total: u64 = actions.iter().map(weight).sum();
-    let mut left = dice.below(total);
+    let mut left = rng.below(total);
     let chosen = |action: &&Action| {
         let weight = weight(action);
         let here = left < weight;
@@ -96,7 +104,7 @@ pub(crate) fn choose(dice: &mut Dice, actions: &[Action]) -> Option<Action> {
     actions.iter().find(chosen).copied()
 }
 
-/// What carries a transition on is likely, faults are rare.
+/// The relative probability of an action. Steps that advance a transition are likely, and faults are rare.
 fn weight(action: &Action) -> u64 {
     match action {
         Action::Deliver { .. } | Action::Hear { .. } | Action::Restamp { .. } => 12,

@@ -1,24 +1,24 @@
-//! A search in strides: every state that one leads to, nearest first.
+//! A breadth-first search in strides.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use stateright::{Model, Path, Property};
 
-use super::Way;
+use super::FailureTrace;
 use crate::search::check::{Failure, Report};
-use crate::story::walk::Told;
+use crate::story::walk::Replayable;
 use crate::worlds::rows::{Action, State, World, digest};
 
-/// The states that were met: the one before each, and the steps from there.
-type Met = HashMap<u64, Option<(u64, Box<[Action]>)>>;
+/// For the digest of each visited state, the digest of its predecessor and the steps from there.
+type Visited = HashMap<u64, Option<(u64, Box<[Action]>)>>;
 
-/// Looks at every state that strides lead to, until one violates what must always hold.
-pub(crate) fn search(world: &World) -> Report<Way> {
-    assert!(world.is_monotone(), "strides rest on refusals that last");
+/// Visits every state that strides can reach, until one violates an invariant.
+pub(crate) fn search(world: &World) -> Report<FailureTrace> {
+    assert!(world.is_monotone(), "strides require rejections to be permanent");
     let properties = world.properties();
     let mut seen = vec![false; properties.len()];
-    let mut met = Met::new();
+    let mut met = Visited::new();
     let mut next = VecDeque::new();
     for start in world.init_states() {
         if met.insert(digest(&start), None).is_none() {
@@ -45,7 +45,7 @@ pub(crate) fn search(world: &World) -> Report<Way> {
             if met.contains_key(&there) {
                 continue;
             }
-            // What must always hold must hold between two steps, too.
+            // Invariants must also hold in the intermediate states of a stride.
             for (place, passed) in stride.way(world, &state).iter().enumerate() {
                 let fails = |property: &&Property<World>| is_violated(property, world, passed);
                 if let Some(property) = properties.iter().find(fails) {
@@ -70,7 +70,7 @@ pub(crate) fn search(world: &World) -> Report<Way> {
         never: never.map(|(property, _)| property.name).collect(),
         failure: failure.map(|(property, at)| Failure {
             property,
-            way: way(world, &met, at, property),
+            way: failure_trace(world, &met, at, property),
         }),
     }
 }
@@ -79,16 +79,16 @@ fn is_violated(property: &Property<World>, world: &World, state: &State) -> bool
     property.expectation.discovery_is_failure() && !(property.condition)(world, state)
 }
 
-/// The way to a failure, step by step. Requests that were repeated because their answers were forgotten are left out; where
-/// it does not end in the same way without them, it is only told.
-fn way(world: &World, met: &Met, mut at: u64, property: &str) -> Way {
+/// Reconstructs the path to a violation in single steps. It omits requests that were repeated because their replies had
+/// been discarded. If the remaining steps do not violate the same property, they are returned only as text.
+fn failure_trace(world: &World, met: &Visited, mut at: u64, property: &str) -> FailureTrace {
     let mut strides = Vec::new();
     while let Some(Some((before, steps))) = met.get(&at) {
         strides.push(steps);
         at = *before;
     }
     let start = world.init_states().into_iter().find(|start| digest(start) == at);
-    let start = start.expect("ways begin at the beginning");
+    let start = start.expect("every path starts in an initial state");
     let (mut state, mut taken) = (start.clone(), Vec::new());
     for action in strides.into_iter().rev().flatten() {
         if let Some(next) = step(world, &state, *action) {

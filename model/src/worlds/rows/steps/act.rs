@@ -1,4 +1,4 @@
-//! What then does happen: messages, answers, stamps.
+//! The actions of a row world, and their effects on messages and coordinators.
 
 use std::sync::Arc;
 
@@ -8,59 +8,60 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Audience, Reply, Request};
 use trellis_spec::stamp::Stamp;
 
-use super::layouts::waits;
-use crate::operations::coordinator::{Answer, Call, Coordinator, Move, Shared, Why};
+use super::layouts::waits_for_flush;
+use crate::operations::coordinator::{Call, CallReply, Coordinator, Move, SharedCoordinator, StampReason};
 use crate::operations::value::Key;
 use crate::worlds::rows::{Collection, Column, Fusion, Restamp, Settlers, Slot, State, World, oldest_needed};
 
-/// One step of a world. Columns are those of the state it is taken in.
+/// One step of a world. Column numbers refer to the state in which the step is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// A replica handles the request of an operation, and its coordinator hears the answer.
+    /// A replica serves the request of an operation, and the coordinator receives the reply.
     Deliver { op: u8, column: u8 },
-    /// A replica handles the request of an operation, and the answer is lost, or not yet there.
+    /// A replica serves the request of an operation, and the reply is lost or stays in flight.
     Serve { op: u8, column: u8 },
-    /// A coordinator hears an answer that was under way.
+    /// A coordinator receives a reply that was in flight.
     Hear { op: u8, column: u8 },
-    /// A replica handles a request that nobody waits for any more.
+    /// A replica serves a request of a finished round.
     Late { column: u8, index: u8 },
-    /// Replicas had ample time to answer.
+    /// The operation's straggler timeout expires.
     Patience { op: u8 },
-    /// A coordinator gets the stamp that it waits for: above everything, or just above what it met.
+    /// A waiting coordinator gets a stamp: above all others if `far`, and otherwise just above the highest that it has
+    /// seen.
     Restamp { op: u8, far: bool },
-    /// The deadline passes.
+    /// The operation's deadline passes.
     GiveUp { op: u8 },
     /// A replica makes its changes durable.
     Flush { column: u8 },
-    /// A replica crashes, loses what was not durable, and is back.
+    /// A replica crashes and restarts, and loses the changes that were not durable.
     Crash { column: u8 },
-    /// A replica sends another what it holds of a row.
+    /// A replica sends its value of a row to another replica.
     Repair { from: u8, to: u8, row: u8 },
-    /// A node hears of the next layout.
+    /// A node learns of the next layout.
     Learn { column: u8 },
-    /// A node learns that a majority is synced: this layout is the oldest active one.
+    /// A node learns that a majority is synced for layout `to`, which becomes its oldest active layout.
     Retire { column: u8, to: u8 },
-    /// A node that left deletes its rows.
+    /// A node that has left the partition deletes its rows.
     Drop { column: u8 },
-    /// An operation is about to begin at a coordinator that knows what this node knows.
+    /// The coordinator of an operation that is about to start learns the layouts that this node knows.
     Inform { op: u8, column: u8 },
     /// The next layout is elected.
     Decide,
-    /// A source reads its rows for a pull to come.
+    /// A source reads its rows in advance of a pull.
     Snapshot { column: u8 },
-    /// A disk loses what it held.
+    /// A disk loses its rows, or one row becomes corrupt.
     LoseDisk { column: u8 },
-    /// A sync goes on after its node's floor was raised.
+    /// A sync continues after it has raised its node's purge watermark.
     GoOn { op: u8 },
-    /// A replica reports what it holds of a row, under its view.
+    /// A replica reports the ballot of a row, under its view.
     Report { column: u8, row: u8 },
-    /// A replica forgets a tombstone.
+    /// A replica purges a tombstone.
     Forget { column: u8, row: u8 },
-    /// A replica forgets the tombstone of some other row, which is as new as any stamp is.
+    /// A replica purges a tombstone of another row, which raises its purge watermark to the newest stamp in use.
     ForgetOther { column: u8 },
 }
 
-/// A stamp that lies above everything in the world is so far above.
+/// The distance of a far stamp from the highest time in the world.
 const FAR: u64 = 50;
 
 impl World {
@@ -68,21 +69,21 @@ impl World {
         self.protocol.take_effect();
         match action {
             Action::Deliver { op, column } => {
-                let answer = self.handle(state, op, column);
-                self.hear(state, op.into(), column.into(), answer);
+                let response = self.handle(state, op, column);
+                self.receive_reply(state, op.into(), column.into(), response);
             }
             Action::Serve { op, column } => {
-                let answer = self.handle(state, op, column);
+                let response = self.handle(state, op, column);
                 let slot = match self.fusion {
                     Fusion::Fused => Slot::Served,
-                    Fusion::Apart => Slot::Replying(answer),
+                    Fusion::Apart => Slot::Replying(response),
                 };
                 state.column(column.into()).slots[usize::from(op)] = slot;
             }
             Action::Hear { op, column } => {
                 let slot = &mut state.column(column.into()).slots[usize::from(op)];
-                if let Slot::Replying(answer) = std::mem::replace(slot, Slot::Open) {
-                    self.hear(state, op.into(), column.into(), answer);
+                if let Slot::Replying(response) = std::mem::replace(slot, Slot::Open) {
+                    self.receive_reply(state, op.into(), column.into(), response);
                 }
             }
             Action::Late { column, index } => {
@@ -91,12 +92,12 @@ impl World {
                 self.serve_late(column.into(), at, view, key, request);
             }
             Action::Patience { op } => {
-                let mut coordinator = self.caught_up(state, op.into());
+                let mut coordinator = self.replay_round(state, op.into());
                 let step = coordinator.on_patience();
-                self.go_on(state, op.into(), coordinator, step);
+                self.drive(state, op.into(), coordinator, step);
             }
             Action::Restamp { op, far } => self.restamp(state, op.into(), far),
-            Action::GiveUp { op } => self.give_up(state, op.into()),
+            Action::GiveUp { op } => self.abort(state, op.into()),
             Action::Flush { column } => flush(state.column(column.into())),
             Action::Crash { column } => {
                 if self.has_transitions() {
@@ -107,7 +108,7 @@ impl World {
                 at.floor = at.durable_floor;
                 at.seat = at.durable_seat.unwrap_or(at.seat);
                 state.crashes += 1;
-                self.forget_sync(state, column.into());
+                self.abort_sync(state, column.into());
             }
             Action::Repair { from, to, row } => self.repair(state, from.into(), to.into(), Key(row)),
             Action::GoOn { op } => {
@@ -117,10 +118,10 @@ impl World {
                 running.raised = false;
                 let mut coordinator = running.coordinator.fork();
                 let step = coordinator.on_raised();
-                self.go_on(state, op.into(), coordinator, step);
+                self.drive(state, op.into(), coordinator, step);
             }
             Action::Report { column, row } => self.report(state, column.into(), Key(row)),
-            Action::Forget { column, row } => self.forget(state, column.into(), Key(row)),
+            Action::Forget { column, row } => self.purge(state, column.into(), Key(row)),
             Action::ForgetOther { column } => {
                 let floor = newest_stamp(state);
                 state.column(column.into()).floor = floor;
@@ -135,17 +136,17 @@ impl World {
         }
     }
 
-    pub(crate) fn hear(&self, state: &mut State, op: usize, column: usize, answer: Answer) {
+    pub(crate) fn receive_reply(&self, state: &mut State, op: usize, column: usize, response: CallReply) {
         let at = state.column(column);
-        let is_read = matches!(answer, Answer::Row(Reply::Row { .. }) | Answer::Scanned(_));
-        if waits(self.disks, is_read, matches!(answer, Answer::Pulled(_))) {
+        let is_read = matches!(response, CallReply::Row(Reply::Row { .. }) | CallReply::Scanned(_));
+        if waits_for_flush(self.disks, is_read, matches!(response, CallReply::Pulled(_))) {
             flush(at);
         }
-        if let Answer::Refused(refusal) = answer {
+        if let CallReply::Refused(refusal) = response {
             let behind = |view: View| state.running(op).is_some_and(|running| running.view.is_behind(view));
             match refusal {
-                Refusal::Stale(view) if behind(view) => self.outdated(state, op, view),
-                // It is asked again.
+                Refusal::Stale(view) if behind(view) => self.on_stale_view(state, op, view),
+                // The request stays open, and is sent again.
                 Refusal::Entering => {}
                 Refusal::Stale(_) | Refusal::NeedLayout(_) | Refusal::NotOwner(_) => {
                     state.column(column).slots[op] = Slot::Served;
@@ -153,31 +154,31 @@ impl World {
             }
             return;
         }
-        let mut coordinator = self.caught_up(state, op);
+        let mut coordinator = self.replay_round(state, op);
         let round = state.running(op).map_or(0, |running| running.round);
-        let step = coordinator.on_answer(round, World::node(column), answer.clone());
+        let step = coordinator.on_answer(round, World::node(column), response.clone());
         if step == Move::Wait {
-            state.column(column).slots[op] = Slot::Answered(answer);
+            state.column(column).slots[op] = Slot::Answered(response);
         } else {
-            self.go_on(state, op, coordinator, step);
+            self.drive(state, op, coordinator, step);
         }
     }
 
-    /// The attempt with all the answers of the present round that its coordinator heard.
-    pub(super) fn caught_up(&self, state: &State, op: usize) -> Box<dyn Coordinator> {
-        let running = state.running(op).expect("only operations at work hear answers");
+    /// The operation's attempt after it has received the stored replies of the current round.
+    pub(super) fn replay_round(&self, state: &State, op: usize) -> Box<dyn Coordinator> {
+        let running = state.running(op).expect("only running operations receive replies");
         let mut coordinator = running.coordinator.fork();
         for (index, column) in state.columns.iter().enumerate() {
-            if let Slot::Answered(answer) = &column.slots[op] {
-                let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), answer.clone());
-                assert_eq!(step, Move::Wait, "an answer that moved the attempt ended its round");
+            if let Slot::Answered(response) = &column.slots[op] {
+                let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), response.clone());
+                assert_eq!(step, Move::Wait, "a stored reply must not advance the attempt");
             }
         }
         coordinator
     }
 
-    /// Does what a coordinator wants until it waits.
-    pub(super) fn go_on(&self, state: &mut State, op: usize, mut coordinator: Box<dyn Coordinator>, mut step: Move) {
+    /// Carries out a coordinator's steps until it waits or finishes.
+    pub(super) fn drive(&self, state: &mut State, op: usize, mut coordinator: Box<dyn Coordinator>, mut step: Move) {
         loop {
             step = match step {
                 Move::Wait => return,
@@ -187,14 +188,14 @@ impl World {
                     return;
                 }
                 Move::Ask { round, audience, call } => {
-                    self.ask(state, op, coordinator, (round, audience, call));
+                    self.send(state, op, coordinator, (round, audience, call));
                     return;
                 }
                 Move::Stamp { above, why } => match self.next_stamp(state, op, above, why) {
                     Some(stamp) => coordinator.stamped(stamp),
                     None => {
                         if let Some(running) = state.running_mut(op) {
-                            running.coordinator = Shared::from(coordinator);
+                            running.coordinator = SharedCoordinator::from(coordinator);
                         }
                         return;
                     }
@@ -202,10 +203,10 @@ impl World {
                 Move::Raise(floor) => {
                     self.raise_floor(state, op, floor);
                     if self.collection != Collection::Off {
-                        // The node is open from now on, and what it pulled is not copied yet.
-                        self.leave_behind(state, op);
+                        // The node now serves requests, although the rows that it pulled are not yet copied.
+                        self.end_round(state, op);
                         if let Some(running) = state.running_mut(op) {
-                            (running.coordinator, running.raised) = (Shared::from(coordinator), true);
+                            (running.coordinator, running.raised) = (SharedCoordinator::from(coordinator), true);
                         }
                         return;
                     }
@@ -219,7 +220,7 @@ impl World {
                     let fate = self.fate_of_bucket(state);
                     let Some(running) = state.running_mut(op) else { return };
                     if fate == GatedRow::BucketThere && running.retries >= self.retries {
-                        self.give_up(state, op);
+                        self.abort(state, op);
                         return;
                     }
                     running.retries += u8::from(fate == GatedRow::BucketThere);
@@ -233,41 +234,41 @@ impl World {
         }
     }
 
-    pub(super) fn ask(
+    pub(super) fn send(
         &self,
         state: &mut State,
         op: usize,
         coordinator: Box<dyn Coordinator>,
-        asked: (u32, Audience, Call),
+        next: (u32, Audience, Call),
     ) {
         let running = state.running(op);
         let has_effect = running.is_none_or(|running| !self.is_futile(state, running));
         if self.has_transitions() && has_effect {
             let last = running.and_then(|running| running.call.clone());
-            state.ghost.asked(last.as_ref(), &asked.2);
+            state.ghost.record_request(last.as_ref(), &next.2);
         }
-        self.leave_behind(state, op);
+        self.end_round(state, op);
         if let Some(running) = state.running_mut(op) {
             running.pending = None;
-            running.coordinator = Shared::from(coordinator);
-            running.call = Some(asked.2);
-            (running.round, running.audience) = (asked.0, asked.1);
+            running.coordinator = SharedCoordinator::from(coordinator);
+            running.call = Some(next.2);
+            (running.round, running.audience) = (next.0, next.1);
         }
     }
 
-    /// The stamp that an operation gets now; nothing: it gives up, or gets one later.
-    pub(super) fn next_stamp(&self, state: &mut State, op: usize, above: Stamp, why: Why) -> Option<Stamp> {
+    /// Issues the next stamp of an operation; `None` if the operation aborts, or gets its stamp in a later step.
+    pub(super) fn next_stamp(&self, state: &mut State, op: usize, above: Stamp, why: StampReason) -> Option<Stamp> {
         let running = state.running_mut(op)?;
-        if why == Why::Competing && running.retries >= self.retries {
-            self.give_up(state, op);
+        if why == StampReason::Competing && running.retries >= self.retries {
+            self.abort(state, op);
             return None;
         }
-        running.retries += u8::from(why == Why::Competing);
+        running.retries += u8::from(why == StampReason::Competing);
         let must_wait = self.must_wait(state, op);
         let running = state.running_mut(op)?;
         if self.restamp == Restamp::CloseOrFar || must_wait {
             running.pending = Some(above);
-            self.leave_behind(state, op);
+            self.end_round(state, op);
             return None;
         }
         running.stamp = close(running.stamp, above);
@@ -282,7 +283,7 @@ impl World {
             .chain(stamps(state))
             .max()
             .unwrap_or(0);
-        let running = state.running_mut(op).expect("only operations at work wait for stamps");
+        let running = state.running_mut(op).expect("only running operations wait for stamps");
         let above = running.pending.take().unwrap_or(Stamp::ZERO);
         running.stamp = close(running.stamp, above);
         if far {
@@ -290,25 +291,25 @@ impl World {
         }
         let mut coordinator = running.coordinator.fork();
         let step = coordinator.stamped(running.stamp);
-        self.go_on(state, op, coordinator, step);
+        self.drive(state, op, coordinator, step);
     }
 
-    pub(super) fn give_up(&self, state: &mut State, op: usize) {
-        let (outcome, evidence) = self.caught_up(state, op).on_deadline();
+    pub(super) fn abort(&self, state: &mut State, op: usize) {
+        let (outcome, evidence) = self.replay_round(state, op).on_deadline();
         self.finish(state, op, outcome, evidence);
     }
 
-    /// Requests that were not handled anywhere are late from now on.
-    pub(super) fn leave_behind(&self, state: &mut State, op: usize) {
+    /// Ends an operation's round. Its unserved requests become delayed requests, unless they are reads.
+    pub(super) fn end_round(&self, state: &mut State, op: usize) {
         let Some(running) = state.running_mut(op) else { return };
         let before = running.clone();
-        let tame = self.settlers == Settlers::OneAtATime && op >= self.script.deeds.len();
-        let call = running.call.take().filter(|_| before.after.is_some() && !tame);
-        let asked: Vec<usize> = (0..state.columns.len())
-            .filter(|index| self.asks(&before, *index))
+        let drops_late = self.settlers == Settlers::OneAtATime && op >= self.script.deeds.len();
+        let call = running.call.take().filter(|_| before.after.is_some() && !drops_late);
+        let recipients: Vec<usize> = (0..state.columns.len())
+            .filter(|index| self.is_recipient(&before, *index))
             .collect();
         for (index, shared) in state.columns.iter_mut().enumerate() {
-            let will_be_late = call.is_some() && asked.contains(&index) && !shared.dead;
+            let will_be_late = call.is_some() && recipients.contains(&index) && !shared.dead;
             if shared.slots[op] == Slot::Open && !will_be_late {
                 continue;
             }
@@ -338,13 +339,13 @@ fn close(last: Stamp, above: Stamp) -> Stamp {
     }
 }
 
-/// The newest stamp that somebody works under.
+/// The newest stamp of any running operation.
 pub(super) fn newest_stamp(state: &State) -> Stamp {
     let stamps = (0..state.ops.len()).filter_map(|op| Some(state.running(op)?.stamp));
     stamps.max().unwrap_or(Stamp::ZERO)
 }
 
-/// The times of all stamps issued.
+/// The times of the stamps of all running operations.
 fn stamps(state: &State) -> impl Iterator<Item = u64> + '_ {
     (0..state.ops.len()).filter_map(|op| Some(state.running(op)?.stamp.time))
 }

@@ -1,9 +1,9 @@
-//! Clients: when operations begin, what they are told, and whether that is right.
+//! Clients: starting operations, recording their outcomes, and checking the history.
 
 use trellis_spec::layout::View;
 use trellis_spec::stamp::Stamp;
 
-use crate::operations::coordinator::{Evidence, Outcome, Shared};
+use crate::operations::coordinator::{Evidence, Outcome, SharedCoordinator};
 use crate::operations::operation::Order;
 use crate::operations::script::Kind;
 use crate::operations::value::OpIndex;
@@ -17,18 +17,18 @@ impl World {
             if outcome == Outcome::Synced {
                 self.finish_sync(state, op);
             } else {
-                // It took too many stamps; only a world with more of them goes on.
+                // The sync has reached its limit of stamps, and restarts only in a world with a higher limit.
                 self.stop_sync(state, op, self.retries.saturating_add(1));
             }
             return;
         }
-        self.leave_behind(state, op);
+        self.end_round(state, op);
         let Some(running) = state.running(op) else { return };
-        // It is told of what lost nodes said before they went, and may be lost as they are.
+        // An outcome that rests on earlier replies from lost nodes may be lost with those nodes.
         let is_futile = self.is_futile(state, running);
         if let (Evidence::At(stamp), true, false) = (evidence, self.has_transitions(), is_futile) {
             let (key, hi) = (self.script.deeds[op].key, running.view.hi);
-            state.ghost.answered(key, hi, stamp);
+            state.ghost.record_response(key, hi, stamp);
         }
         let Some(running) = state.running(op) else { return };
         let (after, floor, attempts) = (running.after.unwrap_or(0), running.floor, running.retries + 1);
@@ -90,7 +90,7 @@ impl World {
             };
             let op = OpIndex(index as u8);
             let outcome = match outcome {
-                Some(told) => self.after_force(state, index, self.script.kind(op), &told)?,
+                Some(known) => self.after_force(state, index, self.script.kind(op), &known)?,
                 None => None,
             };
             Some(Entry {
@@ -107,7 +107,8 @@ impl World {
         ops.enumerate().filter_map(entry).collect()
     }
 
-    /// Operations whose turn it is get their coordinators. They begin when their first message is handled.
+    /// Creates a coordinator for the next operation of each idle client. The operation starts when its first request is
+    /// served.
     pub(crate) fn make_ready(&self, state: &mut State) {
         for op in 0..self.script.deeds.len() {
             let client = self.script.deeds[op].client;
@@ -116,25 +117,26 @@ impl World {
                 .filter(|before| self.script.deeds[*before].client == client);
             let free = before.is_none_or(|before| matches!(state.ops[before].progress, Progress::Told { .. }));
             if free && state.ops[op].progress == Progress::Waiting {
-                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_seat().view));
+                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_layout_state().view));
             }
         }
     }
 
-    /// What an operation does as far as clients can tell. To a search, a write that does not match is a delete.
+    /// The effect of an operation that clients can observe. To a search, a write that does not match is a delete.
     fn observable_kind(&self, op: OpIndex) -> Kind {
         let kind = self.script.kind(op);
         let is_hidden = kind == Kind::Write && self.matching.is_some_and(|matching| matching != op);
         if is_hidden { Kind::Delete } else { kind }
     }
 
-    /// Deletions of buckets that were given up begin again, as requests that wait behind their gates have them do.
-    pub(crate) fn take_up_deletions(&self, state: &mut State) {
+    /// Restarts the bucket deletions that were abandoned, as a request that is blocked by their gates would do on a
+    /// real node.
+    pub(crate) fn restart_deletions(&self, state: &mut State) {
         for (op, deed) in self.script.deeds.iter().enumerate() {
-            let told = &state.ops[op].progress;
-            let is_given_up = matches!(told, Progress::Told { outcome, .. } if *outcome == Outcome::Unknown);
-            if is_given_up && deed.kind == Kind::DropBucket {
-                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_seat().view));
+            let progress = &state.ops[op].progress;
+            let is_abandoned = matches!(progress, Progress::Told { outcome, .. } if *outcome == Outcome::Unknown);
+            if is_abandoned && deed.kind == Kind::DropBucket {
+                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_layout_state().view));
             }
         }
     }
@@ -160,10 +162,10 @@ impl World {
         };
         let mut coordinator = self.protocol.coordinator(&order, sets);
         let stamp = self.first_stamp(state, op);
-        let question = coordinator.start(stamp).into_question();
-        let (round, audience, call) = question.expect("every operation begins with a question");
+        let request = coordinator.start(stamp).into_question();
+        let (round, audience, call) = request.expect("every operation starts with a request");
         Running {
-            coordinator: Shared::from(coordinator),
+            coordinator: SharedCoordinator::from(coordinator),
             view,
             round,
             audience,

@@ -1,9 +1,9 @@
-//! Tombstones are forgotten.
+//! The purge of tombstones.
 //!
-//! A report under a view stays true of that view, so it is kept as a fact that anybody may act on who is in this view,
-//! at any later moment: it does not matter who asked, nor when the answers came. With a single layout, reporting is not
-//! an action: a replica counts as having reported every tombstone that it has ever held, which covers every delay between
-//! a report and the purge.
+//! A report stays valid for the view under which it was made. It is therefore stored as a fact on which any node in
+//! that view can act at any later time, regardless of which node requested it and when the reply arrived. With a single
+//! layout, reporting is not an action: a replica counts as having reported every tombstone that it has ever held, which
+//! covers every delay between a report and the purge.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::register::Cell;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{self, Inward, Reports, deleted};
+use trellis_spec::tombstone::{self, Reports, SyncActivity, tombstone_ballot};
 
 use super::act::newest_stamp;
-use super::layouts::answers;
+use super::layouts::can_reply;
 use crate::operations::value::Key;
 use crate::worlds::rows::{Action, Collection, Column, State, World};
 
@@ -26,13 +26,13 @@ impl World {
         for row in 0..self.script.keys() {
             for (index, at) in state.columns.iter().enumerate() {
                 let column = index as u8;
-                if !answers(at) || self.is_twin(state, index) {
+                if !can_reply(at) || self.is_twin(state, index) {
                     continue;
                 }
                 if self.has_transitions() && self.is_worth_reporting(state, column, Key(row)) {
                     actions.push(Action::Report { column, row });
                 }
-                if self.floor_after(state, index, Key(row)).is_some() {
+                if self.floor_after_purge(state, index, Key(row)).is_some() {
                     actions.push(Action::Forget { column, row });
                 }
             }
@@ -44,22 +44,22 @@ impl World {
         }
     }
 
-    /// Might the tombstone of some other row be forgotten here?
+    /// Whether this replica could purge a tombstone of another row, and so raise its purge watermark.
     fn floor_may_rise(&self, state: &State, column: u8) -> bool {
         let (index, at) = (usize::from(column), &state.columns[usize::from(column)]);
         let is_replica = self.holds(at.seat.view.hi, index);
-        let is_quiet = self.inward(state, index) == Inward::Quiet;
-        answers(at) && self.is_open(at) && is_replica && is_quiet && at.floor < newest_stamp(state)
+        let is_quiet = self.inward(state, index) == SyncActivity::Quiet;
+        can_reply(at) && self.is_open(at) && is_replica && is_quiet && at.floor < newest_stamp(state)
     }
 
-    /// Does a node serve the partition? Where nothing is forgotten all floors are zero, and a node that waits for them
-    /// only does less.
+    /// Whether a node serves the partition. Without purges, all watermarks are zero, and waiting for them would only
+    /// remove behaviours.
     pub(super) fn is_open(&self, at: &Column) -> bool {
         let seat = at.seat;
         self.collection == Collection::Off || self.protocol.is_open(seat.entered, seat.synced, seat.raised)
     }
 
-    /// Could somebody forget more if this replica said what it holds?
+    /// Whether a report from this replica could allow another purge.
     fn is_worth_reporting(&self, state: &State, column: u8, key: Key) -> bool {
         let at = &state.columns[usize::from(column)];
         let view = at.seat.view;
@@ -69,26 +69,27 @@ impl World {
                 .any(|version| self.holds(LayoutVersion(version), column.into()))
         };
         let known = state.reports.get(&(view, key, column)).copied();
-        let news = |tombstone: Stamp| tombstone <= self.held(at, key) && known.is_none_or(|known| known < tombstone);
+        let is_unreported =
+            |tombstone: Stamp| tombstone <= self.held(at, key) && known.is_none_or(|known| known < tombstone);
         let mut tombstones = state
             .columns
             .iter()
-            .filter_map(|column| deleted(&column.rows[usize::from(key.0)]));
-        any(view.lo.0..=view.hi.0) && self.is_open(at) && tombstones.any(news)
+            .filter_map(|column| tombstone_ballot(&column.rows[usize::from(key.0)]));
+        any(view.lo.0..=view.hi.0) && self.is_open(at) && tombstones.any(is_unreported)
     }
 
     pub(super) fn report(&self, state: &mut State, column: usize, key: Key) {
         let at = &state.columns[column];
-        let said = (at.seat.view, key, column as u8);
+        let subject = (at.seat.view, key, column as u8);
         let held = self.held(at, key);
-        state.reports.insert(said, held);
+        state.reports.insert(subject, held);
     }
 
-    /// The floor of a replica after it forgot the row; nothing: it may not.
-    fn floor_after(&self, state: &State, column: usize, key: Key) -> Option<Stamp> {
+    /// The watermark of a replica after it has purged the row; `None` if it may not purge the row.
+    fn floor_after_purge(&self, state: &State, column: usize, key: Key) -> Option<Stamp> {
         let at = &state.columns[column];
         let cell = &at.rows[usize::from(key.0)];
-        let tombstone = deleted(cell)?;
+        let tombstone = tombstone_ballot(cell)?;
         let view = at.seat.view;
         let knowledge = self.knowledge(view);
         let mut reports =
@@ -103,17 +104,17 @@ impl World {
         self.protocol.forgotten(cell, at.floor, tombstone).filter(|_| allowed)
     }
 
-    /// Does a sync run at this node?
-    fn inward(&self, state: &State, column: usize) -> Inward {
+    /// Whether a sync is running on this node.
+    fn inward(&self, state: &State, column: usize) -> SyncActivity {
         let mut syncs = self.script.deeds.len()..state.ops.len();
-        if syncs.any(|op| self.home(op) == Some(column) && state.running(op).is_some()) {
-            Inward::Pulling
+        if syncs.any(|op| self.sync_column(op) == Some(column) && state.running(op).is_some()) {
+            SyncActivity::Pulling
         } else {
-            Inward::Quiet
+            SyncActivity::Quiet
         }
     }
 
-    /// What was reported of a row, under which view and by whom.
+    /// The reports about a row: the view, the replica and the ballot of each.
     fn reported(&self, state: &State, key: Key, tombstone: Stamp) -> Vec<(View, usize, Stamp)> {
         if self.has_transitions() {
             let of_row = state.reports.iter().filter(|((_, of, _), _)| *of == key);
@@ -121,7 +122,7 @@ impl World {
                 .map(|((view, _, from), held)| (*view, usize::from(*from), *held))
                 .collect();
         }
-        let columns = state.columns.iter().enumerate().filter(|(_, at)| answers(at));
+        let columns = state.columns.iter().enumerate().filter(|(_, at)| can_reply(at));
         let held = |at: &Column| match at.past_tombstones.contains(&(key, tombstone)) {
             true => tombstone,
             false => self.held(at, key),
@@ -137,7 +138,7 @@ impl World {
         for column in 0..state.columns.len() {
             for key in (0..self.script.keys()).map(Key) {
                 let at = &state.columns[column];
-                if let Some(tombstone) = deleted(&at.rows[usize::from(key.0)])
+                if let Some(tombstone) = tombstone_ballot(&at.rows[usize::from(key.0)])
                     && let Err(place) = at.past_tombstones.binary_search(&(key, tombstone))
                 {
                     state.column(column).past_tombstones.insert(place, (key, tombstone));
@@ -146,8 +147,8 @@ impl World {
         }
     }
 
-    pub(super) fn forget(&self, state: &mut State, column: usize, key: Key) {
-        let Some(floor) = self.floor_after(state, column, key) else {
+    pub(super) fn purge(&self, state: &mut State, column: usize, key: Key) {
+        let Some(floor) = self.floor_after_purge(state, column, key) else {
             return;
         };
         let transitions = self.has_transitions();
@@ -159,9 +160,9 @@ impl World {
         }
     }
 
-    /// A sync raises the floor where it runs, and opens the node.
+    /// Raises the purge watermark of a syncing node, which then starts to serve requests.
     pub(super) fn raise_floor(&self, state: &mut State, op: usize, floor: Stamp) {
-        let Some(home) = self.home(op) else { return };
+        let Some(home) = self.sync_column(op) else { return };
         let at = state.column(home);
         at.floor = at.floor.max(floor);
         if self.collection != Collection::Off {
@@ -169,19 +170,19 @@ impl World {
         }
     }
 
-    /// The floor and the row as they may become by forgetting: messages that matter then matter now.
-    pub(super) fn once_forgotten(
+    /// The row and the watermark after a possible purge. A delayed request that could change that state must be kept.
+    pub(super) fn after_purge(
         &self,
         at: &Column,
         key: Key,
-    ) -> Option<(Cell<crate::operations::value::Cargo>, Stamp)> {
+    ) -> Option<(Cell<crate::operations::value::RowValue>, Stamp)> {
         let cell = &at.rows[usize::from(key.0)];
-        let tombstone = deleted(cell).filter(|_| self.collection != Collection::Off)?;
+        let tombstone = tombstone_ballot(cell).filter(|_| self.collection != Collection::Off)?;
         let floor = self.protocol.forgotten(cell, at.floor, tombstone)?;
         Some((Cell::default(), floor))
     }
 
-    /// What a replica reports of a row.
+    /// The ballot that a replica reports for a row.
     fn held(&self, at: &Column, key: Key) -> Stamp {
         let cell = &at.rows[usize::from(key.0)];
         if self.protocol.lacks(Flaw::FloorTakenForReport) {
@@ -191,8 +192,8 @@ impl World {
         }
     }
 
-    /// Drops reports that nobody can act on any more.
-    pub(super) fn tidy_reports(&self, state: &mut State) {
+    /// Drops the reports for views that all live nodes have left.
+    pub(super) fn drop_obsolete_reports(&self, state: &mut State) {
         if state.reports.is_empty() || self.protocol.lacks(Flaw::ReportsKeptAcrossViews) {
             return;
         }
@@ -202,12 +203,12 @@ impl World {
             .filter(|at| !at.dead)
             .map(|at| at.seat.view)
             .collect();
-        let may_come = |of: View| views.iter().any(|view| !of.is_behind(*view));
+        let is_usable = |of: View| views.iter().any(|view| !of.is_behind(*view));
         let kept: BTreeMap<_, _> = state
             .reports
             .iter()
-            .filter(|((of, ..), _)| may_come(*of))
-            .map(|(said, held)| (*said, *held))
+            .filter(|((of, ..), _)| is_usable(*of))
+            .map(|(subject, held)| (*subject, *held))
             .collect();
         state.reports = kept;
     }

@@ -5,9 +5,9 @@ use trellis_spec::register::{Cell, Fetch, Request};
 use trellis_spec::stamp::Stamp;
 
 use crate::operations::coordinator::{Call, Pull};
-use crate::operations::value::{Cargo, Key};
+use crate::operations::value::{Key, RowValue};
 use crate::worlds::rows::{Action, Column, Disk, DiskLoss, State, World};
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 
 impl World {
     pub(super) fn possible_corruption(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
@@ -23,7 +23,7 @@ impl World {
         state.lost += 1;
         let at = state.column(column);
         let ceiling = raised_ceiling(Stamp::ZERO, &at.rows[0], 0).unwrap_or_default();
-        at.rows[0] = substitute::<Cargo, Less>(ceiling);
+        at.rows[0] = substitute::<RowValue, MutantRules>(ceiling);
         at.seat.standing = Disk::CorruptRow;
     }
 }
@@ -32,8 +32,8 @@ impl World {
 pub(super) fn is_abstaining(at: &Column, call: &Call) -> bool {
     at.seat.standing == Disk::CorruptRow
         && match call {
-            Call::Row(key, request) => *key == Key(0) && abstains::<Cargo, Less>(request),
+            Call::Row(key, request) => *key == Key(0) && abstains::<RowValue, MutantRules>(request),
             Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,
-            Call::Scan(_) | Call::Pull(_) => abstains::<Cargo, Less>(&Request::Read(Fetch::Head)),
+            Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Head)),
         }
 }

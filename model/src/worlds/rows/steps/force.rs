@@ -1,12 +1,12 @@
-//! A forced layout: nodes are gone for good, and the next layout is decreed without them.
+//! A forced layout: nodes have failed permanently, and an operator imposes the next layout without them.
 //!
-//! The lost are dead from the moment of the decree; what they answered before was answered. Where less than a majority of
-//! the oldest layout that is needed is left, what was acknowledged may be lost, and is from then on taken for something
-//! whose outcome is unknown: it may have happened, but not after what began after its answer. What has to stay is the
-//! newest value that any of those left holds.
+//! The lost nodes stop when the layout is forced, but their earlier replies still count. If less than a majority of the
+//! oldest needed layout survives, acknowledged operations may be lost. The history then treats their outcome as
+//! unknown: each may have taken effect, but not after an operation that started after its response. The newest value on
+//! any survivor must be kept.
 
 use trellis_spec::layout::{LayoutVersion, View};
-use trellis_spec::quorum::{Left, NodeId};
+use trellis_spec::quorum::{NodeId, SurvivorLevel};
 use trellis_spec::stamp::Stamp;
 
 use super::layouts::oldest_needed;
@@ -17,12 +17,12 @@ use crate::worlds::exception::Exception;
 use crate::worlds::rows::state::Running;
 use crate::worlds::rows::{Column, State, World};
 
-/// A layout that nobody elects.
+/// A layout that is imposed without an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Force {
-    /// Its number.
+    /// The layout's version.
     pub layout: u8,
-    /// Those who are lost by then.
+    /// The replicas that it declares lost.
     pub lost: Vec<u8>,
 }
 
@@ -33,8 +33,8 @@ impl Force {
 }
 
 impl World {
-    /// The same clients where these layouts follow each other, of which this one is forced when these are lost, and those
-    /// before it are decided from the beginning.
+    /// Sets a sequence of layouts, of which version `layout` is forced after the replicas `lost` have failed. The
+    /// layouts before it are already decided in the initial state.
     pub fn force(&mut self, layouts: &[&[u8]], layout: u8, lost: &[u8]) {
         self.force = Some(Force {
             layout,
@@ -44,12 +44,12 @@ impl World {
         self.decided = layout - 1;
     }
 
-    /// Is the layout of this number forced?
-    pub(crate) fn is_decreed(&self, layout: u8) -> bool {
+    /// Whether the layout with this version is forced.
+    pub(crate) fn is_forced(&self, layout: u8) -> bool {
         self.force.as_ref().is_some_and(|force| force.layout == layout)
     }
 
-    /// Is anybody left of the layouts before the newest of this view?
+    /// Whether any replica of this view's older layouts survives.
     pub(super) fn has_older(&self, view: View) -> bool {
         let lost = self.knowledge(view).lost();
         let is_left = |version| {
@@ -59,20 +59,21 @@ impl World {
         (view.lo.0..view.hi.0).map(LayoutVersion).any(is_left)
     }
 
-    /// Does an operation under an older view wait for nodes that are lost by now? Its deadline will pass.
+    /// Whether an operation started under a view from before the force. It may wait for lost nodes until its deadline.
     pub(super) fn is_stranded(&self, state: &State, running: &Running) -> bool {
         let force = self.force.as_ref().filter(|force| state.decided >= force.layout);
         running.after.is_some() && force.is_some_and(|force| running.view.hi.0 < u64::from(force.layout))
     }
 
-    /// Has an operation under an older view lost most replicas of a layout that it needs? No phase of it completes then.
+    /// Whether such an operation has lost the majority of a layout that it needs, so that none of its phases can
+    /// complete.
     pub(super) fn is_futile(&self, state: &State, running: &Running) -> bool {
         let mut needed = (running.view.lo.0..=running.view.hi.0).map(LayoutVersion);
-        self.is_stranded(state, running) && needed.any(|version| self.left(state, version) != Left::Enough)
+        self.is_stranded(state, running) && needed.any(|version| self.left(state, version) != SurvivorLevel::Enough)
     }
 
-    /// How much is left of a layout's replicas.
-    pub(crate) fn left(&self, state: &State, version: LayoutVersion) -> Left {
+    /// How many of a layout's replicas survive.
+    pub(crate) fn left(&self, state: &State, version: LayoutVersion) -> SurvivorLevel {
         let owners = (0..state.columns.len()).filter(|index| self.holds(version, *index));
         let owners: Vec<usize> = owners.collect();
         let is_lost = |index: &&usize| {
@@ -80,10 +81,10 @@ impl World {
             force.is_some_and(|force| force.lost.contains(&(**index as u8)))
         };
         let lost = owners.iter().filter(is_lost).count();
-        Left::of(owners.len() - lost, owners.len())
+        SurvivorLevel::of(owners.len() - lost, owners.len())
     }
 
-    /// The next layout is decided; if it is forced, the lost are gone.
+    /// Decides the next layout. If it is forced, the lost nodes stop.
     pub(super) fn decide(&self, state: &mut State) {
         state.decided += 1;
         let Some(force) = self.force.as_ref().filter(|force| force.layout == state.decided) else {
@@ -96,25 +97,25 @@ impl World {
             at.late.clear();
         }
         let lo = self.oldest_certified(state);
-        if self.left(state, lo) != Left::Enough {
-            self.forgive(state, lo);
+        if self.left(state, lo) != SurvivorLevel::Enough {
+            self.allow_loss(state, lo);
         }
     }
 
-    /// The oldest layout that is needed when everything is known that anybody said of syncs, as it is where a layout is
-    /// decreed: those who are left are asked first.
+    /// The oldest layout that is needed according to all announced syncs. A force has this knowledge, because it first
+    /// queries the survivors.
     fn oldest_certified(&self, state: &State) -> LayoutVersion {
         let lo = oldest_needed(state);
         let hi = LayoutVersion(u64::from(state.decided) - 1);
         let (knowledge, synced) = (self.knowledge(View { lo, hi }), Self::synced(state));
-        let anybody = World::node(0);
-        let is_certified = |lo: &LayoutVersion| self.protocol.certificate(knowledge, anybody, *lo, &synced).is_some();
+        let any_node = World::node(0);
+        let is_certified = |lo: &LayoutVersion| self.protocol.certificate(knowledge, any_node, *lo, &synced).is_some();
         let mut newer = (lo.0 + 1..=hi.0).rev().map(LayoutVersion);
         newer.find(is_certified).unwrap_or(lo)
     }
 
-    /// What was acknowledged may be lost, but nothing that is newest among those left of the oldest layout needed.
-    fn forgive(&self, state: &mut State, lo: LayoutVersion) {
+    /// Allows acknowledged values to be lost, except for the newest value among the survivors of layout `lo`.
+    fn allow_loss(&self, state: &mut State, lo: LayoutVersion) {
         let left = state.columns.iter().enumerate();
         let left = left.filter(|(index, at)| !at.dead && self.holds(lo, *index));
         let left: Vec<_> = left.map(|(_, at)| at.clone()).collect();
@@ -131,13 +132,20 @@ impl World {
         state.forgiven = self.known(state);
     }
 
-    /// What is known of an operation's outcome; nothing: it need not be looked at any more.
-    pub(super) fn after_force(&self, state: &State, op: usize, kind: Kind, told: &Outcome) -> Option<Option<Outcome>> {
+    /// The outcome of an operation for the history: `Some(None)` if a force has made it unknown, and `None` if the
+    /// operation is omitted.
+    pub(super) fn after_force(
+        &self,
+        state: &State,
+        op: usize,
+        kind: Kind,
+        outcome: &Outcome,
+    ) -> Option<Option<Outcome>> {
         if state.forgiven & 1 << op == 0 {
-            return Some(Some(told.clone()));
+            return Some(Some(outcome.clone()));
         }
         let writes = match kind {
-            Kind::Write | Kind::Delete | Kind::Put(_) | Kind::Remove(_) => *told == Outcome::Wrote,
+            Kind::Write | Kind::Delete | Kind::Put(_) | Kind::Remove(_) => *outcome == Outcome::Wrote,
             Kind::DropBucket | Kind::Elect => true,
             Kind::Read | Kind::Head | Kind::List | Kind::Again(_) => false,
         };

@@ -1,8 +1,9 @@
-//! Several layouts: what nodes know of them, how they pass epoch fencing, and what invariants need to remember.
+//! Layout changes: the knowledge of nodes, epoch fencing, and the ghost state of the invariants.
 //!
-//! The content of a layout travels with the request that names it: a replica that answers "need layout" is told and
-//! asked again in one step (hearing of it alone is a step too). Announcements are durable facts that stay true, so
-//! a process that may act on them reads them where they were made; hearing late is acting late.
+//! The content of a layout travels with any request that refers to it: a replica that needs the layout receives it and
+//! serves the request in one step. Learning a layout without a request is also a step. Announcements of syncs are
+//! durable and stay true, so a node reads them directly from the announcing node. Receiving one late is equivalent to
+//! acting on it late.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,26 +11,27 @@ use std::sync::Arc;
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{
-    Admitted, Epoch, Forced, Heard, Knowledge, Layout, LayoutVersion, Member, Refusal, Tiding, View, initial, take_in,
+    Admitted, AnnouncementSet, Epoch, Forced, Knowledge, Layout, LayoutUpdate, LayoutVersion, Member, Refusal, View,
+    apply_update, initial,
 };
-use trellis_spec::quorum::{Left, ReplicaSets, majority};
+use trellis_spec::quorum::{ReplicaSets, SurvivorLevel, majority};
 use trellis_spec::register::{Audience, Cell, Request};
 use trellis_spec::stamp::Stamp;
 
 use crate::operations::coordinator::Call;
-use crate::operations::value::{Cargo, Key};
-use crate::worlds::rows::state::{Disk, Ghost, Running, Seat};
+use crate::operations::value::{Key, RowValue};
+use crate::worlds::rows::state::{Disk, Ghost, LayoutState, Running};
 use crate::worlds::rows::{
     Action, Column, DiskLoss, Disks, Entrance, Force, Learning, Progress, Snapshots, State, World,
 };
 use crate::worlds::rules::PARTITION;
 
-/// The number of the first layout.
+/// The version of the first layout.
 pub(super) const FIRST: LayoutVersion = LayoutVersion(1);
 
-/// Every knowledge that a node may reach, by its view.
+/// The knowledge that corresponds to each reachable view.
 pub(crate) fn knowledge(replicas: u8, layouts: &[Vec<u8>], force: Option<&Force>) -> BTreeMap<View, Knowledge> {
-    let first = initial((0..replicas).map(member).collect(), replicas, 1).expect("as many members as copies");
+    let first = initial((0..replicas).map(member).collect(), replicas, 1).expect("there is one member per replica");
     let mut known: Option<Knowledge> = None;
     let mut all = BTreeMap::new();
     for (version, nodes) in (1..).map(LayoutVersion).zip(layouts) {
@@ -37,7 +39,7 @@ pub(crate) fn knowledge(replicas: u8, layouts: &[Vec<u8>], force: Option<&Force>
         let force = force.filter(|force| u64::from(force.layout) == version.0);
         let forced = force.zip(known.as_ref());
         let layout = Layout {
-            forced: forced.map(|(force, known)| Forced::judge(known, Epoch(1), force.lost_nodes().collect())),
+            forced: forced.map(|(force, known)| Forced::assess(known, Epoch(1), force.lost_nodes().collect())),
             version,
             previous,
             replication_factor: nodes.len() as u8,
@@ -45,10 +47,10 @@ pub(crate) fn knowledge(replicas: u8, layouts: &[Vec<u8>], force: Option<&Force>
             ..first.clone()
         };
         let mut knowledge = known.take().unwrap_or_else(|| Knowledge::of(layout.clone()));
-        told(&mut knowledge, &Tiding::Elected(vec![layout]));
+        learn(&mut knowledge, &LayoutUpdate::Elected(vec![layout]));
         for lo in (1..=version.0).map(LayoutVersion) {
             let mut raised = knowledge.clone();
-            told(&mut raised, &Tiding::Viewed(PARTITION, View { lo, hi: version }));
+            learn(&mut raised, &LayoutUpdate::Viewed(PARTITION, View { lo, hi: version }));
             all.insert(raised.view(PARTITION), raised);
         }
         known = Some(knowledge);
@@ -63,18 +65,19 @@ fn member(index: u8) -> Member {
     }
 }
 
-/// Any node takes it in, as all do. Who is synced it reads where that was said.
-fn told(knowledge: &mut Knowledge, told: &Tiding) {
-    take_in::<Sound>(World::node(0), knowledge, &mut Heard::default(), told).expect("each follows the one before");
+/// Applies a layout update as any node would. Announcements of syncs are not stored, but read from their nodes.
+fn learn(knowledge: &mut Knowledge, update: &LayoutUpdate) {
+    apply_update::<Sound>(World::node(0), knowledge, &mut AnnouncementSet::default(), update)
+        .expect("each layout follows the previous one");
 }
 
 impl World {
-    /// What a node with this view knows.
+    /// The knowledge of a node with this view.
     pub fn knowledge(&self, view: View) -> &Knowledge {
         self.known.get(&view).expect("views are made of the world's layouts")
     }
 
-    /// Who elects the layout after the newest one of this view, where gateways are members besides the replicas.
+    /// The electors of the layout after this view's newest one. The members include the gateways.
     pub(super) fn electors(&self, view: View) -> ReplicaSets {
         let mut newest = self.knowledge(view).newest().expect("a view has layouts").clone();
         let gateways = (self.replicas..self.replicas + self.gateways).map(|index| Member {
@@ -85,7 +88,7 @@ impl World {
         self.protocol.electors(&newest)
     }
 
-    /// Does the layout name the node of this column?
+    /// Whether the node of this column is a replica in this layout.
     pub fn holds(&self, version: LayoutVersion, column: usize) -> bool {
         self.layouts
             .get((version.0 as usize).wrapping_sub(1))
@@ -96,17 +99,17 @@ impl World {
         self.layouts.len() > 1 || matches!(self.disk_loss, DiskLoss::Unnoticed | DiskLoss::Noticed)
     }
 
-    pub(crate) fn first_seat(&self) -> Seat {
-        Seat {
+    pub(crate) fn first_layout_state(&self) -> LayoutState {
+        LayoutState {
             view: View { lo: FIRST, hi: FIRST },
             entered: FIRST,
             synced: FIRST,
-            ..Seat::default()
+            ..LayoutState::default()
         }
     }
 
-    /// Is the present request of an operation meant for the replica of this column?
-    pub(crate) fn asks(&self, running: &Running, column: usize) -> bool {
+    /// Whether an operation's current request is addressed to the replica of this column.
+    pub(crate) fn is_recipient(&self, running: &Running, column: usize) -> bool {
         let view = running.view;
         let any = |from: u64, to: u64| (from..=to).any(|version| self.holds(LayoutVersion(version), column));
         match (running.audience, &running.call) {
@@ -116,15 +119,15 @@ impl World {
         }
     }
 
-    /// Epoch fencing. Learning what is missing, and adopting the view, come before anything is answered.
-    pub(crate) fn enter(&self, index: usize, at: &mut Column, asked: View, call: &Call) -> Result<(), Refusal> {
+    /// Applies epoch fencing. The replica learns any missing layout and adopts the view before it serves the request.
+    pub(crate) fn enter(&self, index: usize, at: &mut Column, request_view: View, call: &Call) -> Result<(), Refusal> {
         if !self.has_transitions() {
             return Ok(());
         }
         loop {
             let admitted = self
                 .protocol
-                .admit(self.knowledge(at.seat.view), World::node(index), asked);
+                .admit(self.knowledge(at.seat.view), World::node(index), request_view);
             if matches!(call, Call::Pull(_)) && self.protocol.lacks(Flaw::PullDoesNotWedge) {
                 return match admitted {
                     Err(refusal @ Refusal::Stale(_)) => Err(refusal),
@@ -153,7 +156,7 @@ impl World {
         }
     }
 
-    /// The view rises; a node that enters has no rows any more.
+    /// Raises a node's view. A node that enters the partition loses its former rows.
     pub(crate) fn raise(&self, index: usize, at: &mut Column, view: View) {
         at.seat.view = at.seat.view.join(view);
         let entered = self.knowledge(at.seat.view).entered(World::node(index), PARTITION);
@@ -168,8 +171,8 @@ impl World {
         at.seat.entered = entered;
     }
 
-    /// Is it so at a majority of the oldest active layout? At one of those that are left, where that is less: every quorum
-    /// asks all of them.
+    /// Whether a predicate holds on a majority of the oldest active layout. If only a minority survives, one survivor
+    /// is enough, because every quorum then includes all survivors.
     pub(crate) fn on_majority(&self, state: &State, holds: impl Fn(&Column) -> bool) -> bool {
         let lo = oldest_needed(state);
         let owners: Vec<usize> = (0..state.columns.len())
@@ -177,12 +180,12 @@ impl World {
             .collect();
         let is_there = |index: &&usize| holds(&state.columns[**index]);
         match self.left(state, lo) {
-            Left::Enough => owners.iter().filter(is_there).count() >= majority(owners.len()),
-            Left::TooFew => owners
+            SurvivorLevel::Enough => owners.iter().filter(is_there).count() >= majority(owners.len()),
+            SurvivorLevel::TooFew => owners
                 .iter()
                 .filter(|index| !state.columns[**index].dead)
                 .any(|index| is_there(&index)),
-            Left::None => true,
+            SurvivorLevel::None => true,
         }
     }
 
@@ -207,8 +210,8 @@ impl World {
         for (index, at) in state.columns.iter().enumerate().filter(|(_, at)| !at.dead) {
             let column = index as u8;
             let seat = at.seat;
-            let hears = self.learning == Learning::Anyone || self.holds(seat.view.hi.next(), index);
-            if seat.view.hi < decided && hears {
+            let can_learn = self.learning == Learning::Anyone || self.holds(seat.view.hi.next(), index);
+            if seat.view.hi < decided && can_learn {
                 actions.push(Action::Learn { column });
             }
             let knowledge = self.knowledge(seat.view);
@@ -253,7 +256,7 @@ impl World {
         }
     }
 
-    /// Do the planner's rules allow the layout after the `decided` one? Layouts that any node knows to be retired are.
+    /// Whether the planner allows the layout after `decided`. A layout counts as retired if any node knows that it is.
     fn may_decide(&self, state: &State, decided: LayoutVersion) -> bool {
         let lo = oldest_needed(state);
         let knowledge = self.knowledge(View { lo, hi: decided });
@@ -326,22 +329,23 @@ impl World {
             at.seat.standing = Disk::Damaged;
         }
         super::act::flush(at);
-        self.forget_sync(state, column);
+        self.abort_sync(state, column);
     }
 
-    /// Views, promises and ballots never fall, but where a node enters, drops or loses its disk.
-    pub(crate) fn has_fallen(&self, last: &State, next: &State) -> bool {
+    /// Whether a view, a promise or a ballot has decreased. That is allowed only if a node enters the partition, drops
+    /// its rows, crashes or loses its disk.
+    pub(crate) fn has_regressed(&self, last: &State, next: &State) -> bool {
         let loses = next.lost > last.lost || next.crashes > last.crashes;
         let fell = |(before, after): (&Arc<Column>, &Arc<Column>)| {
             let (old, new) = (before.seat, after.seat);
             let seat_fell = new.view.is_behind(old.view);
             let kept = old.entered == new.entered && old.dropped == new.dropped;
-            // A forgotten row is barred by the floor.
-            let forgot = |old: &Cell<Cargo>, new: &Cell<Cargo>| {
+            // For a purged row, the watermark takes the place of the promise.
+            let is_purged = |old: &Cell<RowValue>, new: &Cell<RowValue>| {
                 *new == Cell::default() && after.floor >= old.promised.max(old.ballot())
             };
-            let row_fell = |(old, new): (&Cell<Cargo>, &Cell<Cargo>)| {
-                (new.promised < old.promised || new.ballot() < old.ballot()) && !forgot(old, new)
+            let row_fell = |(old, new): (&Cell<RowValue>, &Cell<RowValue>)| {
+                (new.promised < old.promised || new.ballot() < old.ballot()) && !is_purged(old, new)
             };
             seat_fell || old.synced > new.synced || (kept && before.rows.iter().zip(&after.rows).any(row_fell))
         };
@@ -349,23 +353,23 @@ impl World {
     }
 }
 
-/// The oldest layout that no node ever knew to be retired. One that crashes may forget that a layout is; it stays true, and
-/// a later layout may have been elected for it.
+/// The oldest layout that no node has ever known to be retired. A node that crashes can lose that knowledge, but the
+/// retirement still holds, and the election of a later layout may have relied on it.
 pub fn oldest_needed(state: &State) -> LayoutVersion {
     let lo = state.columns.iter().map(|column| column.seat.view.lo);
     lo.max().unwrap_or(FIRST).max(state.ghost.oldest)
 }
 
 impl Ghost {
-    pub(crate) fn answered(&mut self, key: Key, hi: LayoutVersion, stamp: Stamp) {
+    pub(crate) fn record_response(&mut self, key: Key, hi: LayoutVersion, stamp: Stamp) {
         if stamp > Stamp::ZERO {
             let known = self.answered.entry((key, hi)).or_default();
             *known = stamp.max(*known);
         }
     }
 
-    /// An accept follows a prepare only with promises of a quorum.
-    pub(crate) fn asked(&mut self, last: Option<&Call>, next: &Call) {
+    /// Records the ballot if a coordinator goes from prepare to accept, which implies promises from a quorum.
+    pub(crate) fn record_request(&mut self, last: Option<&Call>, next: &Call) {
         if let (Some(Call::Row(key, Request::Prepare { ballot, .. })), Call::Row(_, Request::Accept(_))) = (last, next)
         {
             let known = self.prepared.entry(*key).or_default();
@@ -374,13 +378,13 @@ impl Ghost {
     }
 }
 
-/// Is the node of a column able to answer?
-pub(crate) fn answers(at: &Column) -> bool {
+/// Whether the node of a column can reply.
+pub(crate) fn can_reply(at: &Column) -> bool {
     !at.dead && at.seat.standing != Disk::Damaged
 }
 
-/// Does a disk of this kind keep the answer to such a call waiting until what it tells is durable?
-pub(crate) fn waits(disks: Disks, is_read: bool, is_pull: bool) -> bool {
+/// Whether the reply to such a request waits until the state that it reports is durable.
+pub(crate) fn waits_for_flush(disks: Disks, is_read: bool, is_pull: bool) -> bool {
     match disks {
         Disks::Immediate => false,
         Disks::Grouped { .. } => true,

@@ -1,4 +1,4 @@
-//! What may happen in a world.
+//! The actions that are enabled in a state.
 
 use std::sync::Arc;
 
@@ -6,11 +6,11 @@ use trellis_spec::layout::View;
 use trellis_spec::register::Audience;
 
 use super::corruption::is_abstaining;
-use super::layouts::answers;
+use super::layouts::can_reply;
 use crate::operations::coordinator::{Call, Move};
 use crate::worlds::rows::state::Running;
 use crate::worlds::rows::{
-    Action, Column, Deadlines, Entropy, Faults, Fusion, Learning, Resend, Restamp, Slot, State, Verdict, World,
+    Action, AntiEntropy, Column, Deadlines, Faults, Fusion, Learning, Resend, Restamp, Slot, State, Verdict, World,
 };
 
 impl World {
@@ -41,7 +41,7 @@ impl World {
         self.possible_collection(state, actions);
     }
 
-    /// Is a column the same as the one before it, so that everything that happens to it is covered there?
+    /// Whether a column is identical to the previous one, whose actions then cover it by symmetry.
     pub(super) fn is_twin(&self, state: &State, column: usize) -> bool {
         self.sorted && column > 0 && state.columns[column] == state.columns[column - 1]
     }
@@ -63,7 +63,7 @@ impl World {
             return;
         }
         for (index, column) in state.columns.iter().enumerate() {
-            if !answers(column) || !self.asks(running, index) || self.is_twin(state, index) {
+            if !can_reply(column) || !self.is_recipient(running, index) || self.is_twin(state, index) {
                 continue;
             }
             if running.call.as_ref().is_some_and(|call| is_abstaining(column, call)) {
@@ -78,7 +78,7 @@ impl World {
         if self.faults == Faults::Delays {
             return;
         }
-        if running.after.is_some() && self.is_impatient(state, op, running) {
+        if running.after.is_some() && self.can_time_out(state, op, running) {
             actions.push(Action::Patience { op: number });
         }
         let Some(client) = self.script.deeds.get(op).map(|deed| deed.client) else {
@@ -115,10 +115,11 @@ impl World {
         }
     }
 
-    pub(super) fn is_impatient(&self, state: &State, op: usize, running: &Running) -> bool {
+    pub(super) fn can_time_out(&self, state: &State, op: usize, running: &Running) -> bool {
         let answered = |column: &Arc<Column>| matches!(column.slots[op], Slot::Answered(_));
-        let asked_one = matches!(running.audience, Audience::One(_));
-        (asked_one || state.columns.iter().any(answered)) && self.caught_up(state, op).on_patience() != Move::Wait
+        let has_one_recipient = matches!(running.audience, Audience::One(_));
+        (has_one_recipient || state.columns.iter().any(answered))
+            && self.replay_round(state, op).on_patience() != Move::Wait
     }
 
     pub(super) fn possible_at(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
@@ -132,7 +133,7 @@ impl World {
             }
         }
         self.possible_corruption(state, column, actions);
-        if self.entropy == Entropy::Off {
+        if self.entropy == AntiEntropy::Off {
             return;
         }
         for (from, source) in state.columns.iter().enumerate() {
@@ -145,10 +146,10 @@ impl World {
         }
     }
 
-    /// Does a replica's state differ after it handled the call?
+    /// Whether serving the request would change the replica.
     fn would_change(&self, column: u8, at: &Column, view: View, call: &Call) -> bool {
         if matches!(call, Call::Pull(_)) && self.learning == Learning::Anyone {
-            // The source would only learn, which it may do by itself.
+            // The source would only learn of a layout, which it can also do spontaneously.
             return false;
         }
         if self.has_transitions() && at.seat.view.is_behind(view) {

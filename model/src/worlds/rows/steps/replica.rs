@@ -1,70 +1,74 @@
-//! Replicas: they answer with the code of the specification, and are tidied up after.
+//! Replicas, which serve requests with the code of `spec`, and the normalisation of states.
 
 use std::sync::Arc;
 
 use trellis_spec::digest::comparison::Summary;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::layout::{Pulled, Refusal, View, name_of, pulled_rows};
+use trellis_spec::layout::{Pulled, Refusal, View, pulled_rows, row_digest};
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::StoredRow;
 use trellis_spec::register::{Audience, Cell, Fetch, Reply, Request, Served};
 use trellis_spec::stamp::Stamp;
 
 use super::corruption::is_abstaining;
-use crate::operations::coordinator::{Answer, Call, Given, Outcome, Pull};
+use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::operation::gate_row;
-use crate::operations::value::{Body, Cargo, Key};
-use crate::worlds::rows::{Collection, Column, Disk, Entropy, Faults, Progress, Snapshots, State, Verdict, World};
+use crate::operations::value::{Body, Key, RowValue};
+use crate::worlds::rows::{AntiEntropy, Collection, Column, Disk, Faults, Progress, Snapshots, State, Verdict, World};
 
 impl World {
-    /// A replica handles the present request of an operation, which begins with the first.
-    pub(crate) fn handle(&self, state: &mut State, op: u8, column: u8) -> Answer {
+    /// Serves the current request of an operation on a replica. The first such step starts the operation.
+    pub(crate) fn handle(&self, state: &mut State, op: u8, column: u8) -> CallReply {
         let known = self.known(state);
         let answered = state.answered;
         let running = state
             .running_mut(op.into())
-            .expect("only operations at work are served");
+            .expect("only running operations are served");
         if running.after.is_none() {
             running.after = Some(known);
             running.floor = answered;
         }
         let (view, audience) = (running.view, running.audience);
-        let call = running
-            .call
-            .clone()
-            .expect("an operation that waits for no stamp has asked");
-        let whole = audience != Audience::All || column == 0;
-        self.serve_call(column.into(), state.column(column.into()), view, call, whole)
+        let call = running.call.clone().expect("an operation that is served has a request");
+        let with_body = audience != Audience::All || column == 0;
+        self.serve_call(column.into(), state.column(column.into()), view, call, with_body)
     }
 
-    /// A replica handles a request that was sent under `view`.
-    pub(super) fn serve_call(&self, index: usize, at: &mut Column, view: View, call: Call, whole: bool) -> Answer {
+    /// Serves a request that was sent under `view`.
+    pub(super) fn serve_call(
+        &self,
+        index: usize,
+        at: &mut Column,
+        view: View,
+        call: Call,
+        with_body: bool,
+    ) -> CallReply {
         if let Err(refusal) = self.enter(index, at, view, &call) {
-            return Answer::Refused(refusal);
+            return CallReply::Refused(refusal);
         }
         match call {
             Call::Row(key, Request::Read(fetch)) => {
-                // Drivers ask one replica for the body and the others for heads.
-                let fetch = if whole || self.body == Body::Absent {
+                // A coordinator requests the body from one replica, and only the metadata from the others.
+                let fetch = if with_body || self.body == Body::Absent {
                     fetch
                 } else {
                     Fetch::Head
                 };
-                Answer::Row(self.serve(at, key, &Request::Read(fetch)))
+                CallReply::Row(self.serve(at, key, &Request::Read(fetch)))
             }
-            Call::Row(key, request) => Answer::Row(self.serve(at, key, &request)),
-            Call::Scan(from) => Answer::Scanned(self.scan(at, from)),
-            Call::Pull(Pull::Rows(from)) => Answer::Pulled(Given::Rows(self.pulled(at, from))),
-            Call::Pull(Pull::Summary) => Answer::Pulled(Given::Summary(Summary {
-                tree: self.summed_up(index, at),
+            Call::Row(key, request) => CallReply::Row(self.serve(at, key, &request)),
+            Call::Scan(from) => CallReply::Scanned(self.scan(at, from)),
+            Call::Pull(Pull::Rows(from)) => CallReply::Pulled(PullReply::Rows(self.pulled(at, from))),
+            Call::Pull(Pull::Summary) => CallReply::Pulled(PullReply::Summary(Summary {
+                tree: self.digest_tree(index, at),
                 floor: at.floor,
             })),
         }
     }
 
-    /// A replica handles a request that nobody waits for.
-    pub(super) fn serve_late(&self, index: usize, at: &mut Column, view: View, key: Key, request: Request<Cargo>) {
+    /// Serves a request of a finished round.
+    pub(super) fn serve_late(&self, index: usize, at: &mut Column, view: View, key: Key, request: Request<RowValue>) {
         let call = Call::Row(key, request);
         if !is_abstaining(at, &call) {
             self.serve_call(index, at, view, call, true);
@@ -72,11 +76,11 @@ impl World {
     }
 
     /// The digest of a replica's rows.
-    pub(super) fn summed_up(&self, index: usize, at: &Column) -> Tree {
+    pub(super) fn digest_tree(&self, index: usize, at: &Column) -> Tree {
         let (mut tree, mut apart) = (Tree::default(), Tree::default());
         for (key, cell) in (0_u8..).zip(at.snapshot.as_ref().unwrap_or(&at.rows)) {
             if let Some(held) = &cell.accepted {
-                tree.add(&[key], &[&name_of(held)]);
+                tree.add(&[key], &[&row_digest(held)]);
             }
             if self.protocol.is_set_apart(cell) {
                 apart.add(&[key], &[]);
@@ -86,7 +90,7 @@ impl World {
         tree
     }
 
-    fn pulled(&self, at: &Column, from: Key) -> Pulled<Key, Cargo> {
+    fn pulled(&self, at: &Column, from: Key) -> Pulled<Key, RowValue> {
         let snapshot = at
             .snapshot
             .as_ref()
@@ -98,7 +102,7 @@ impl World {
         pulled_rows(wanted, at.floor, self.page_limit)
     }
 
-    /// The operations whose clients know what became of them, as bits.
+    /// The operations that have a definite result, as a bit set.
     pub(crate) fn known(&self, state: &State) -> u16 {
         let known = |op: &crate::worlds::rows::Op| match &op.progress {
             Progress::Told { outcome, .. } => !matches!(outcome, Outcome::Unknown | Outcome::Nothing),
@@ -108,7 +112,7 @@ impl World {
         bits.fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
-    pub(super) fn serve(&self, at: &mut Column, key: Key, request: &Request<Cargo>) -> Reply<Cargo> {
+    pub(super) fn serve(&self, at: &mut Column, key: Key, request: &Request<RowValue>) -> Reply<RowValue> {
         let served = self.served(&self.stored(at, key), request);
         if let Some(changed) = served.changed {
             if at.seat.standing == Disk::CorruptRow && key == Key(0) {
@@ -119,7 +123,7 @@ impl World {
         served.reply
     }
 
-    pub(crate) fn served(&self, stored: &StoredRow<Cargo>, request: &Request<Cargo>) -> Served<Cargo> {
+    pub(crate) fn served(&self, stored: &StoredRow<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
         if self.script.is_election() {
             self.protocol.serve_elector(&stored.cell, request)
         } else {
@@ -127,7 +131,7 @@ impl World {
         }
     }
 
-    pub(crate) fn stored(&self, at: &Column, key: Key) -> StoredRow<Cargo> {
+    pub(crate) fn stored(&self, at: &Column, key: Key) -> StoredRow<RowValue> {
         let gate = if key.0 < self.script.keys() {
             self.gate(at)
         } else {
@@ -145,14 +149,14 @@ impl World {
         let held = row.and_then(|cell| cell.accepted.as_ref());
         held.map_or_else(GateState::default, |held| GateState {
             gate: match held.content.live() {
-                Some(Cargo::Gate(gate)) => *gate,
-                Some(Cargo::Object(..) | Cargo::Bucket(_)) | None => Gate::Open,
+                Some(RowValue::Gate(gate)) => *gate,
+                Some(RowValue::Object(..) | RowValue::Bucket(_)) | None => Gate::Open,
             },
             ballot: held.ballot,
         })
     }
 
-    pub(crate) fn scan(&self, at: &Column, from: Key) -> Scanned<Key, Cargo> {
+    pub(crate) fn scan(&self, at: &Column, from: Key) -> Scanned<Key, RowValue> {
         let objects = at.rows.iter().take(self.script.keys().into());
         let mut rows: Vec<_> = (0..)
             .map(Key)
@@ -174,23 +178,23 @@ impl World {
             return;
         };
         let at = state.column(to);
-        if self.entropy == Entropy::Raw {
+        if self.entropy == AntiEntropy::Raw {
             at.rows[usize::from(row.0)].accepted = Some(held);
         } else {
             self.serve(at, row, &Request::WriteBack(held));
         }
     }
 
-    /// Drops what can no longer matter, and sorts what is alike.
-    pub(crate) fn tidy(&self, state: &mut State) {
+    /// Updates the syncs, drops obsolete reports and requests, and sorts the columns if they are interchangeable.
+    pub(crate) fn normalize(&self, state: &mut State) {
         self.protocol.take_effect();
-        self.tend_syncs(state);
-        self.tidy_reports(state);
+        self.update_syncs(state);
+        self.drop_obsolete_reports(state);
         self.record_tombstones(state);
-        // What is acknowledged is fixed then, and what is late can only raise stamps.
+        // Once all operations have returned, delayed requests can only raise stamps, so they are dropped.
         let over = state.is_over() || self.faults == Faults::Delays;
         for (index, shared) in state.columns.iter_mut().enumerate() {
-            let keeps = |late: &&(View, Key, Request<Cargo>)| !over && self.may_matter(index, shared, late);
+            let keeps = |late: &&(View, Key, Request<RowValue>)| !over && self.may_matter(index, shared, late);
             let mut late: Vec<_> = shared.late.iter().filter(keeps).cloned().collect();
             late.sort();
             late.dedup();
@@ -206,8 +210,9 @@ impl World {
         }
     }
 
-    /// A gate may open again; promises and ballots on disk never fall, and no more do views.
-    pub(super) fn may_matter(&self, index: usize, column: &Column, late: &(View, Key, Request<Cargo>)) -> bool {
+    /// Whether a delayed request can still change the replica. A gate can reopen, but views and durable promises and
+    /// ballots never decrease.
+    pub(super) fn may_matter(&self, index: usize, column: &Column, late: &(View, Key, Request<RowValue>)) -> bool {
         let (view, key, request) = late;
         let (rows, mut floor) = if column.durable.is_empty() {
             (&column.rows, column.floor)
@@ -227,20 +232,20 @@ impl World {
                 (cell, floor) = (Cell::default(), future.floor);
             }
             if self.script.keys() > 1 || self.collection == Collection::OthersToo {
-                // A sync may copy what is below a floor that other rows raised.
+                // A sync can copy a value from below a watermark that other rows have raised.
                 floor = Stamp::ZERO;
             }
         }
-        let matters = |cell: Cell<Cargo>, floor| {
+        let matters = |cell: Cell<RowValue>, floor| {
             let gate = GateState::default();
             self.served(&StoredRow { cell, floor, gate }, request).changed.is_some()
         };
-        let forgotten = self.once_forgotten(column, *key);
+        let forgotten = self.after_purge(column, *key);
         matters(cell, floor) || forgotten.is_some_and(|(cell, floor)| matters(cell, floor))
     }
 }
 
 fn holds_head(column: &Column) -> bool {
-    let head = |cell: &Cell<Cargo>| cell.accepted.as_ref().is_some_and(|held| !held.content.is_whole());
+    let head = |cell: &Cell<RowValue>| cell.accepted.as_ref().is_some_and(|held| !held.content.is_whole());
     column.rows.iter().any(head)
 }

@@ -1,19 +1,21 @@
-//! Strides: steps that only prepare another one, taken together with it.
+//! Strides: a partial-order reduction that merges enabling steps with the step that they enable.
 //!
-//! Most states of a transition differ in who has heard or answered what already, before anything comes of it. Such a
-//! step touches one node or one coordinator, and it may be moved to a later moment as long as nothing happens that
-//! depends on it. So a world can be searched in strides: from one state to the next leads something that matters (a row
-//! changes, a coordinator moves, a layout is retired), directly after what it needs:
+//! Most states of a layout change differ only in which replies and layouts have been sent or received, before that has
+//! any effect. Such a step changes one node or one coordinator, and can be postponed until another step depends on it.
+//! A stride is one significant step (a row changes, a coordinator advances, or a layout is retired), directly preceded
+//! by the steps that it needs:
 //!
-//! - *An answer that changes nothing* is given when its coordinator moves by it, or directly before the row changes or
-//!   the view rises there, so that the replica would answer otherwise from then on.
-//! - *An answer is heard* when it makes its coordinator move, together with any of those before it. Which were lost is
-//!   decided then.
-//! - *A node hears of a layout*, or that one is retired, directly before it refuses somebody for it, tells an operation
-//!   that begins, syncs, or drops its rows. The first to retire a layout does so by itself, for invariants look at it.
+//! - *A reply that changes no row* is sent when it advances its coordinator, or directly before the replica's row or
+//!   view changes so that it would reply differently.
+//! - *A reply is received* when it advances its coordinator, together with any subset of the earlier replies. The
+//!   others count as lost.
+//! - *A node learns of a layout or a retirement* directly before it rejects a request for that reason, informs a
+//!   starting operation, syncs, or drops its rows. The first retirement of a layout is a separate stride, because
+//!   invariants depend on it.
 //!
-//! Every stride is a sequence of steps of the same world, but that a request may be repeated whose answer was forgotten
-//! ([`World::forget_moot`]). That nothing is left out is compared with a search of single steps (`model/tests/model/strides.rs`).
+//! Every stride is a sequence of steps of the same world, except that a request can be repeated if its reply was
+//! discarded ([`World::discard_redundant_replies`]). `model/tests/model/strides.rs` compares this search with a search
+//! in single steps, to check that it misses nothing.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,12 +25,12 @@ use stateright::Model;
 
 use crate::worlds::rows::{Action, Column, Slot, State, World, oldest_needed};
 
-/// Some steps, and where they lead.
+/// A sequence of steps that a search takes as one.
 #[derive(Clone)]
 pub struct Stride {
-    /// The steps, of which the last needs the others.
+    /// The steps. All but the last only enable the last one.
     pub steps: Vec<Action>,
-    /// The state after them.
+    /// The resulting state.
     pub end: Arc<State>,
 }
 
@@ -39,7 +41,7 @@ impl Stride {
         Some(Stride { steps, end })
     }
 
-    /// The states on the way to its end.
+    /// The intermediate states, excluding `from` and the end.
     pub fn way(&self, world: &World, from: &State) -> Vec<State> {
         let before_last = self.steps.len().saturating_sub(1);
         let step = |state: &mut State, action: &Action| {
@@ -56,17 +58,17 @@ impl Stride {
     }
 }
 
-/// What was found from one state.
+/// The strides that were found from one state.
 #[derive(Default)]
 struct Reachable {
-    /// What matters.
+    /// The strides that end in a significant step.
     strides: Vec<Stride>,
-    /// Answers that change nothing where they are given, each the last step.
-    readings: Vec<(u8, u8, Stride)>,
+    /// The strides that end in a reply that changes no row, each with the operation and the column of that reply.
+    reads: Vec<(u8, u8, Stride)>,
 }
 
 impl World {
-    /// What leads on from a state, each to another one.
+    /// The strides that are possible in a state.
     pub fn strides(&self, state: &State) -> Vec<Stride> {
         let here = Stride {
             steps: Vec::new(),
@@ -75,54 +77,59 @@ impl World {
         let mut found = Reachable::default();
         self.explore(&here, None, &mut found);
         for column in 0..state.columns.len() as u8 {
-            for heard in self.news(&here, column) {
-                self.explore(&heard, Some(column), &mut found);
+            for received in self.layout_updates(&here, column) {
+                self.explore(&received, Some(column), &mut found);
             }
         }
-        let mut met = HashSet::new();
+        let mut visited = HashSet::new();
         let mut strides = Vec::new();
         for stride in &found.strides {
-            for mut stride in self.after_readings(&here, stride, &found.readings) {
-                if met.insert(digest(&stride.end)) {
-                    self.forget_moot(Arc::make_mut(&mut stride.end));
+            for mut stride in self.with_prior_reads(&here, stride, &found.reads) {
+                if visited.insert(digest(&stride.end)) {
+                    self.discard_redundant_replies(Arc::make_mut(&mut stride.end));
                     strides.push(stride);
                 }
             }
         }
-        strides.retain(|stride| !self.dawdles(&stride.end));
+        strides.retain(|stride| !self.has_read_too_early(&stride.end));
         strides
     }
 
-    /// What a node may hear of layouts.
-    fn news(&self, here: &Stride, column: u8) -> Vec<Stride> {
-        let mut news = Vec::new();
+    /// Every sequence of steps in which a node learns of layouts and retirements.
+    fn layout_updates(&self, here: &Stride, column: u8) -> Vec<Stride> {
+        let mut updates = Vec::new();
         let mut next = vec![here.clone()];
         while let Some(from) = next.pop() {
             let mut actions = Vec::new();
             self.possible_with_layouts(&from.end, &mut actions);
             actions.retain(|action| matches!(action, Action::Learn { column: of } | Action::Retire { column: of, .. } if *of == column));
-            let heard = actions.into_iter().filter_map(|action| from.then(self, action));
-            let heard: Vec<Stride> = heard.collect();
-            next.extend(heard.iter().cloned());
-            news.extend(heard);
+            let received = actions.into_iter().filter_map(|action| from.then(self, action));
+            let received: Vec<Stride> = received.collect();
+            next.extend(received.iter().cloned());
+            updates.extend(received);
         }
-        news
+        updates
     }
 
-    /// What matters after these steps; where a node has just heard of a layout, only what depends on that.
-    fn explore(&self, from: &Stride, news: Option<u8>, found: &mut Reachable) {
+    /// Finds the significant steps after `from`. If `learner` has just learned of a layout, finds only those that
+    /// depend on that.
+    fn explore(&self, from: &Stride, learner: Option<u8>, found: &mut Reachable) {
         let mut actions = Vec::new();
         self.possible(&from.end, &mut actions);
         for action in actions {
             let matters = match action {
                 Action::Serve { op, column } => {
-                    self.sort_answer(from, news, (op, column), found);
+                    self.classify_reply(from, learner, (op, column), found);
                     false
                 }
-                // Together with what was heard before.
+                // These are found by `receive_until_progress`, together with the replies that precede them.
                 Action::Hear { .. } | Action::Patience { .. } | Action::GiveUp { .. } => false,
-                Action::Learn { .. } | Action::Retire { .. } => news.is_none() && self.is_seen(&from.end, action),
-                Action::Inform { column, .. } | Action::Drop { column } => news.is_none_or(|news| news == column),
+                Action::Learn { .. } | Action::Retire { .. } => {
+                    learner.is_none() && self.is_observable(&from.end, action)
+                }
+                Action::Inform { column, .. } | Action::Drop { column } => {
+                    learner.is_none_or(|learner| learner == column)
+                }
                 Action::Deliver { .. }
                 | Action::Late { .. }
                 | Action::Restamp { .. }
@@ -135,19 +142,19 @@ impl World {
                 | Action::GoOn { .. }
                 | Action::Report { .. }
                 | Action::Forget { .. }
-                | Action::ForgetOther { .. } => news.is_none(),
+                | Action::ForgetOther { .. } => learner.is_none(),
             };
             if matters {
                 found.strides.extend(from.then(self, action));
             }
         }
         for op in 0..from.end.ops.len() as u8 {
-            self.listen(from, news, op, &mut HashSet::new(), found);
+            self.receive_until_progress(from, learner, op, &mut HashSet::new(), found);
         }
     }
 
-    /// Does an invariant look at what a node hears? It may lose its rows by it, or be the first to retire a layout.
-    fn is_seen(&self, state: &State, action: Action) -> bool {
+    /// Whether an invariant can observe this step: the node loses its rows, or is the first to retire a layout.
+    fn is_observable(&self, state: &State, action: Action) -> bool {
         let next = self.next_state(state, action);
         next.is_some_and(|next| {
             let mut columns = next.columns.iter().zip(&state.columns);
@@ -155,74 +162,81 @@ impl World {
         })
     }
 
-    /// A replica answers: that matters in itself, or may come before what does.
-    fn sort_answer(&self, from: &Stride, news: Option<u8>, (op, column): (u8, u8), found: &mut Reachable) {
+    /// Serves a request, and classifies the step as significant or as a read that can precede a significant step.
+    fn classify_reply(&self, from: &Stride, learner: Option<u8>, (op, column): (u8, u8), found: &mut Reachable) {
         let Some(served) = from.then(self, Action::Serve { op, column }) else {
             return;
         };
         let [last, next] = [&from.end, &served.end].map(|state| &state.columns[usize::from(column)]);
         if holds_the_same(last, next) {
-            let is_due = news.is_none_or(|news| self.home(op.into()) == Some(news.into()));
+            let is_due = learner.is_none_or(|learner| self.sync_column(op.into()) == Some(learner.into()));
             if is_due {
-                found.readings.push((op, column, served));
+                found.reads.push((op, column, served));
             }
-        } else if news.is_none() {
+        } else if learner.is_none() {
             found.strides.push(served);
         }
     }
 
-    /// A coordinator hears answers until it moves.
-    fn listen(&self, from: &Stride, news: Option<u8>, op: u8, met: &mut HashSet<u64>, found: &mut Reachable) {
-        let own = news.is_none_or(|news| self.home(op.into()) == Some(news.into()));
+    /// Delivers replies to a coordinator until it advances.
+    fn receive_until_progress(
+        &self,
+        from: &Stride,
+        learner: Option<u8>,
+        op: u8,
+        visited: &mut HashSet<u64>,
+        found: &mut Reachable,
+    ) {
+        let own = learner.is_none_or(|learner| self.sync_column(op.into()) == Some(learner.into()));
         let mut actions = Vec::new();
         self.possible_for(&from.end, op.into(), &mut actions);
         for action in actions {
-            if matches!(action, Action::Patience { .. } | Action::GiveUp { .. }) && news.is_none() {
+            if matches!(action, Action::Patience { .. } | Action::GiveUp { .. }) && learner.is_none() {
                 found.strides.extend(from.then(self, action));
             }
             let (Action::Hear { column, .. } | Action::Serve { column, .. }) = action else {
                 continue;
             };
-            let answered = if matches!(action, Action::Serve { .. }) {
-                self.answered(from, action, column)
+            let served = if matches!(action, Action::Serve { .. }) {
+                self.serve_unchanged(from, action, column)
             } else {
                 Some(from.clone())
             };
-            let heard = answered.and_then(|answered| answered.then(self, Action::Hear { op, column }));
-            let Some(heard) = heard else { continue };
+            let received = served.and_then(|served| served.then(self, Action::Hear { op, column }));
+            let Some(received) = received else { continue };
             if matches!(
-                heard.end.columns[usize::from(column)].slots[usize::from(op)],
+                received.end.columns[usize::from(column)].slots[usize::from(op)],
                 Slot::Answered(_)
             ) {
-                if met.insert(digest(&heard.end)) {
-                    self.listen(&heard, news, op, met, found);
+                if visited.insert(digest(&received.end)) {
+                    self.receive_until_progress(&received, learner, op, visited, found);
                 }
-            } else if own || news == Some(column) {
-                found.strides.push(heard);
+            } else if own || learner == Some(column) {
+                found.strides.push(received);
             }
         }
     }
 
-    /// A replica answers what changes no row.
-    fn answered(&self, from: &Stride, action: Action, column: u8) -> Option<Stride> {
+    /// Serves a request, unless that would change a row.
+    fn serve_unchanged(&self, from: &Stride, action: Action, column: u8) -> Option<Stride> {
         let column = usize::from(column);
-        let answered = from.then(self, action)?;
-        (answered.end.columns[column].rows == from.end.columns[column].rows).then_some(answered)
+        let served = from.then(self, action)?;
+        (served.end.columns[column].rows == from.end.columns[column].rows).then_some(served)
     }
 
-    /// The same stride, also after others have read what it changes.
-    fn after_readings(&self, here: &Stride, stride: &Stride, readings: &[(u8, u8, Stride)]) -> Vec<Stride> {
+    /// The stride itself, and its variants in which other operations first read the state that it changes.
+    fn with_prior_reads(&self, here: &Stride, stride: &Stride, reads: &[(u8, u8, Stride)]) -> Vec<Stride> {
         let changes = |column: usize| !is_same(&here.end.columns[column], &stride.end.columns[column]);
         let is_last = |(op, column, read): &&(u8, u8, Stride)| {
             let (op, column) = (usize::from(*op), usize::from(*column));
             let slot = &read.end.columns[column].slots[op];
             let again = || {
-                self.answer_now(&stride.end, op, column)
-                    .map(|(answer, _)| Slot::Replying(answer))
+                self.current_reply(&stride.end, op, column)
+                    .map(|(response, _)| Slot::Replying(response))
             };
             !stride.is_about(op as u8) && changes(column) && again().as_ref() != Some(slot)
         };
-        let last: Vec<_> = readings.iter().filter(is_last).collect();
+        let last: Vec<_> = reads.iter().filter(is_last).collect();
         let mut strides = vec![stride.clone()];
         for some in 1..1_u32 << last.len() {
             let chosen = last.iter().enumerate().filter(|(index, _)| some & 1 << index != 0);
@@ -240,10 +254,10 @@ impl World {
             } else {
                 self.possible(&from.end, &mut actions);
             }
-            let is_news = matches!(action, Action::Learn { .. } | Action::Retire { .. });
-            match (actions.contains(action), is_news) {
+            let is_layout_update = matches!(action, Action::Learn { .. } | Action::Retire { .. });
+            match (actions.contains(action), is_layout_update) {
                 (true, _) => from.then(self, *action),
-                // It has heard of it for another reason.
+                // The node has already learned this in another step.
                 (false, true) => Some(from),
                 (false, false) => None,
             }
@@ -251,17 +265,17 @@ impl World {
     }
 }
 
-/// Is a replica the same to everybody who asks?
+/// Whether no request can distinguish two states of a replica.
 fn is_same(last: &Column, next: &Column) -> bool {
     last.seat == next.seat && holds_the_same(last, next)
 }
 
-/// The same, but for what it knows of layouts: who asks may have told it.
+/// As `is_same`, but ignoring the knowledge of layouts, which the request itself may have supplied.
 fn holds_the_same(last: &Column, next: &Column) -> bool {
     last.floor == next.floor && last.rows == next.rows && last.late == next.late
 }
 
-/// What states are told apart by.
+/// The hash by which a search identifies a state.
 pub fn digest(state: &State) -> u64 {
     let mut hasher = DefaultHasher::new();
     state.hash(&mut hasher);

@@ -1,75 +1,75 @@
-//! Syncs of new owners: coordinators that run where they sync, begin again when their node's view rises, and are lost
-//! with its process.
+//! The syncs of new owners. A sync is a coordinator that runs on the syncing node. It restarts when that node's view
+//! changes, and is lost when the node crashes.
 
 use trellis_spec::layout::{GatedRow, Health, View};
 use trellis_spec::register::{Accepted, Audience, Content, Copied};
 use trellis_spec::stamp::Stamp;
 
 use super::act::flush;
-use crate::operations::coordinator::{Call, Move, Raised, Shared};
+use crate::operations::coordinator::{Call, Move, SharedCoordinator, ViewChange};
 use crate::operations::operation::bucket_row;
-use crate::operations::value::{Bucket, Cargo, Key};
+use crate::operations::value::{Bucket, Key, RowValue};
 use crate::worlds::rows::state::{Disk, Running};
 use crate::worlds::rows::{Column, Comparing, DiskLoss, Progress, Settlers, State, World};
 
 impl World {
-    /// The nodes that ever sync, in the order of their operations behind those of the script.
+    /// The nodes that can sync, in the order of their operations, which follow those of the script.
     pub(crate) fn syncers(&self) -> Vec<u8> {
         let later = |column: &u8| self.layouts.iter().skip(1).any(|nodes| nodes.contains(column));
         let may = |column: &u8| later(column) || self.disk_loss == DiskLoss::Noticed;
         (0..self.replicas).filter(may).collect()
     }
 
-    /// The column where the sync `op` runs.
-    pub(crate) fn home(&self, op: usize) -> Option<usize> {
+    /// The column on which the sync `op` runs; `None` for a client's operation.
+    pub(crate) fn sync_column(&self, op: usize) -> Option<usize> {
         let syncer = op.checked_sub(self.script.deeds.len())?;
         self.syncers().get(syncer).map(|column| usize::from(*column))
     }
 
-    /// A coordinator is told that it is behind.
-    pub(super) fn outdated(&self, state: &mut State, op: usize, view: View) {
-        if let Some(home) = self.home(op) {
-            // Its node is behind: the sync begins again when it is tidied up.
+    /// Handles the rejection of an operation's view by a replica that has the newer `view`.
+    pub(super) fn on_stale_view(&self, state: &mut State, op: usize, view: View) {
+        if let Some(home) = self.sync_column(op) {
+            // The syncing node adopts the view, and the sync restarts when the state is normalised.
             self.raise(home, state.column(home), view);
             return;
         }
-        let mut coordinator = self.caught_up(state, op);
+        let mut coordinator = self.replay_round(state, op);
         let Some(running) = state.running(op) else { return };
         let view = running.view.join(view);
         let step = coordinator.on_view(&self.raised(view, 0, &state.columns[0]));
         if step != Move::Wait {
-            // What was sent before says so forever.
-            self.leave_behind(state, op);
+            // The requests that were already sent keep the old view.
+            self.end_round(state, op);
         }
         if let Some(running) = state.running_mut(op) {
             running.view = view;
         }
-        self.go_on(state, op, coordinator, step);
+        self.drive(state, op, coordinator, step);
     }
 
-    fn raised(&self, view: View, home: usize, at: &Column) -> Raised {
+    fn raised(&self, view: View, home: usize, at: &Column) -> ViewChange {
         let knowledge = self.knowledge(view);
         let health = match at.seat.standing {
             Disk::Whole | Disk::CorruptRow => Health::Whole,
             Disk::Damaged => Health::Damaged,
         };
-        Raised {
+        ViewChange {
             sets: self.protocol.sets(knowledge),
             sources: self.protocol.sources(knowledge, World::node(home), health),
-            own: (self.comparing == Comparing::First).then(|| self.summed_up(home, at)),
+            own: (self.comparing == Comparing::First).then(|| self.digest_tree(home, at)),
         }
     }
 
-    /// Syncs begin where they are due, begin again where the view rose, and end where a node left.
-    pub(super) fn tend_syncs(&self, state: &mut State) {
+    /// Starts the syncs that are due, restarts those whose view has changed, and stops those whose node has left.
+    pub(super) fn update_syncs(&self, state: &mut State) {
         for op in self.script.deeds.len()..state.ops.len() {
-            let Some(home) = self.home(op) else { continue };
-            // A sync that is over at once may be due again at once, but views do not rise meanwhile.
-            self.tend_sync(state, op, home);
+            let Some(home) = self.sync_column(op) else { continue };
+            // A sync that finishes immediately can be due again, but views do not change in the meantime.
+            self.update_sync(state, op, home);
         }
     }
 
-    fn tend_sync(&self, state: &mut State, op: usize, home: usize) {
+    fn update_sync(&self, state: &mut State, op: usize, home: usize) {
         let at = &state.columns[home];
         let seat = at.seat;
         let behind = seat.synced < seat.view.hi || seat.standing == Disk::Damaged;
@@ -90,7 +90,7 @@ impl World {
         let stamp = Stamp::new(state.ops[op].clock, op as u64 + 1);
         let step = coordinator.start(stamp);
         state.ops[op].progress = Progress::Running(Running {
-            coordinator: Shared::from(coordinator.fork()),
+            coordinator: SharedCoordinator::from(coordinator.fork()),
             view: seat.view,
             round: 0,
             audience: Audience::All,
@@ -102,11 +102,11 @@ impl World {
             pending: None,
             raised: false,
         });
-        self.go_on(state, op, coordinator, step);
+        self.drive(state, op, coordinator, step);
     }
 
     fn restart_sync(&self, state: &mut State, op: usize, home: usize) {
-        let mut coordinator = self.caught_up(state, op);
+        let mut coordinator = self.replay_round(state, op);
         let at = &state.columns[home];
         let view = at.seat.view;
         let raised = self.raised(view, home, at);
@@ -114,12 +114,12 @@ impl World {
         running.view = view;
         (running.pending, running.raised) = (None, false);
         let step = coordinator.on_view(&raised);
-        self.go_on(state, op, coordinator, step);
+        self.drive(state, op, coordinator, step);
     }
 
-    /// A sync is over, or given up, or lost with its process.
+    /// Stops a sync that has finished, was aborted, or was lost in a crash.
     pub(super) fn stop_sync(&self, state: &mut State, op: usize, spent: u8) {
-        self.leave_behind(state, op);
+        self.end_round(state, op);
         let Some(running) = state.running(op) else { return };
         let clock = running.stamp.time;
         let op = &mut state.ops[op];
@@ -127,7 +127,7 @@ impl World {
         op.progress = Progress::Waiting;
     }
 
-    /// Does a sync leave the settling to another one that is at it?
+    /// Whether a sync must wait because another sync is settling a row.
     pub(super) fn must_wait(&self, state: &State, op: usize) -> bool {
         let syncs = self.script.deeds.len()..state.ops.len();
         let settling = |other: usize| {
@@ -138,7 +138,7 @@ impl World {
     }
 
     pub(super) fn finish_sync(&self, state: &mut State, op: usize) {
-        let Some(home) = self.home(op) else { return };
+        let Some(home) = self.sync_column(op) else { return };
         let Some(hi) = state.running(op).map(|running| running.view.hi) else {
             return;
         };
@@ -150,14 +150,16 @@ impl World {
         flush(at);
         self.stop_sync(state, op, 0);
         if hi.0 == self.layouts.len() as u64 {
-            // It is never run again.
+            // The sync never runs again, so its clock need not distinguish states.
             state.ops[op].clock = 0;
         }
     }
 
-    /// Copies settled rows where a sync runs, and says which of them a promise kept out.
-    pub(super) fn copy(&self, state: &mut State, op: usize, rows: &[(Key, Accepted<Cargo>)]) -> Vec<(Key, Stamp)> {
-        let Some(home) = self.home(op) else { return Vec::new() };
+    /// Copies settled rows to the syncing node, and returns those that a promise has blocked.
+    pub(super) fn copy(&self, state: &mut State, op: usize, rows: &[(Key, Accepted<RowValue>)]) -> Vec<(Key, Stamp)> {
+        let Some(home) = self.sync_column(op) else {
+            return Vec::new();
+        };
         let at = state.column(home);
         let mut blocked = Vec::new();
         for (key, held) in rows {
@@ -171,12 +173,12 @@ impl World {
         blocked
     }
 
-    /// A bucket is gone once its row says so at a majority: that never changes.
+    /// Whether the bucket is deleted. It is once a majority holds its deletion, which is irreversible.
     pub(super) fn fate_of_bucket(&self, state: &State) -> GatedRow {
         let row = usize::from(bucket_row(self.script.keys()).0);
         let gone = |column: &Column| {
             let held = column.rows.get(row).and_then(|cell| cell.accepted.as_ref());
-            held.is_some_and(|held| held.content == Content::Value(Cargo::Bucket(Bucket::Deleted)))
+            held.is_some_and(|held| held.content == Content::Value(RowValue::Bucket(Bucket::Deleted)))
         };
         if self.fates_are_known && self.on_majority(state, gone) {
             GatedRow::BucketGone
@@ -185,10 +187,10 @@ impl World {
         }
     }
 
-    /// A process that ends takes its sync with it.
-    pub(super) fn forget_sync(&self, state: &mut State, column: usize) {
+    /// Stops the sync of a node that has crashed or lost its disk.
+    pub(super) fn abort_sync(&self, state: &mut State, column: usize) {
         for op in self.script.deeds.len()..state.ops.len() {
-            if self.home(op) == Some(column) {
+            if self.sync_column(op) == Some(column) {
                 let spent = state.running(op).map_or(0, |running| running.retries);
                 self.stop_sync(state, op, spent);
             }

@@ -14,7 +14,7 @@ use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
 use crate::search::history::holds;
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::shards::ShardWorld;
 use crate::worlds::shards::check::{entries, entry};
 use crate::worlds::shards::client::{Clients, History, Record, decided, writer};
@@ -136,7 +136,7 @@ impl Reads<'_> {
     /// The read with the lowest staleness bound that accepts the report.
     fn read<'a>(&self, offer: &'a Offer, mode: impl Fn(u64) -> Mode) -> Option<Read<'a>> {
         let now_ms = self.state.now_ms();
-        let bound = (0..=now_ms).find(|bound| mode(*bound).accepts::<_, Less>(&offer.report))?;
+        let bound = (0..=now_ms).find(|bound| mode(*bound).accepts::<_, MutantRules>(&offer.report))?;
         let earlier = &self.state.completions[..(now_ms - bound) as usize];
         Some(Read {
             found: offer.report.accepted.as_ref(),
@@ -144,7 +144,8 @@ impl Reads<'_> {
         })
     }
 
-    /// The session reads that accept the report, with the token of any operation, or of a local read that precedes them.
+    /// The session reads that accept the report, with the token of any operation, or of a local read that precedes
+    /// them.
     fn sessions<'a>(&'a self, offer: &'a Offer) -> impl Iterator<Item = Vec<Read<'a>>> {
         let session = |offer, token| self.read(offer, move |max_stale_ms| Mode::Session { max_stale_ms, token });
         // Ballots of different rows are not comparable.
@@ -157,7 +158,7 @@ impl Reads<'_> {
         });
         let after_local_reads = self.offers.iter().filter_map(move |other| {
             let first = session(other, Token::None)?;
-            Some(vec![first, read(other.row, Token::of::<_, Less>(first.found))?])
+            Some(vec![first, read(other.row, Token::of::<_, MutantRules>(first.found))?])
         });
         after_operations.chain(after_local_reads)
     }

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use trellis_spec::digest::comparison::{Comparison, Roots, Summary, Summed};
+use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots, Summary};
 use trellis_spec::digest::leaves::{Leaf, LeafSet, Tree};
 use trellis_spec::local::{Fences, Ledger};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::shard::Fence;
 use trellis_spec::stamp::Stamp;
 
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::shards::actor::{Event, Turn, is_quorum, shard_id};
 use crate::worlds::shards::repair::Repair;
 use crate::worlds::shards::replica::{Call, Replica, Reply};
@@ -18,15 +18,15 @@ use crate::worlds::shards::slot::Slot;
 
 const GATE_KEY: &[u8] = b"g";
 /// The digests of a comparison during a purge, if every tombstone is old.
-const WITHOUT_TOMBSTONES: Summed = Summed::Values {
+const WITHOUT_TOMBSTONES: DigestScope = DigestScope::Values {
     tombstones_since_us: u64::MAX,
 };
 
 /// The digests with the fewest rows that renew a ledger. A comparison that does not renew it is an ordinary repair.
-fn weakest_digests() -> Summed {
-    match Ledger::is_renewed_by::<Less>(WITHOUT_TOMBSTONES) {
+fn weakest_digests() -> DigestScope {
+    match Ledger::is_renewed_by::<MutantRules>(WITHOUT_TOMBSTONES) {
         true => WITHOUT_TOMBSTONES,
-        false => Summed::ALL_ROWS,
+        false => DigestScope::ALL_ROWS,
     }
 }
 
@@ -49,7 +49,7 @@ enum Phase {
 
 impl Replica {
     /// The digest of the rows, the fence and the gate. It does not cover promises.
-    pub(in crate::worlds::shards) fn tree(&self, summed: Summed) -> Tree {
+    pub(in crate::worlds::shards) fn tree(&self, summed: DigestScope) -> Tree {
         let rows = self.rows().filter_map(|(row, cell)| {
             let accepted = cell.accepted.as_ref()?;
             let is_covered = accepted.content.live().is_some() || summed != WITHOUT_TOMBSTONES;
@@ -150,7 +150,7 @@ impl Comparer {
             sets: turn.sets(self.shard),
         };
         let roots = summaries.iter().map(|(node, summary)| (*node, summary.tree.root()));
-        let differing = match comparison.judge(&roots.collect(), |_| has_timed_out) {
+        let differing = match comparison.evaluate_roots(&roots.collect(), |_| has_timed_out) {
             Roots::Open => return false,
             Roots::TooFew => return true,
             Roots::Alike => return self.finish(turn, &Fences::new()),
@@ -179,7 +179,7 @@ impl Comparer {
 
     fn finish(&self, turn: &mut Turn<'_>, newest: &Fences) -> bool {
         let now_ms = turn.state.now_ms();
-        (self.ledger(turn)).finish_comparison::<Less>(self.started_ms, now_ms, self.differing, newest);
+        (self.ledger(turn)).finish_comparison::<MutantRules>(self.started_ms, now_ms, self.differing, newest);
         true
     }
 

@@ -1,10 +1,10 @@
 //! Local reads, with the rules of [`trellis_spec::local`].
 //!
-//! A local read changes no row, so it is not a step. Instead, every state is [checked](check) against every local read that
-//! could happen in it. Time is logical: the clock is the number of operations with a definite result.
+//! A local read changes no row, so it is not a step. Instead, every state is [checked](check) against every local read
+//! that could happen in it. Time is logical: the clock is the number of operations with a definite result.
 //!
-//! Confirmations are not messages either. Every replica is taken to have received every confirmation so far, because one that
-//! is lost, delayed or discarded only makes the replica serve fewer reads.
+//! Confirmations are not messages either. Every replica is taken to have received every confirmation so far, because
+//! one that is lost, delayed or discarded only makes the replica serve fewer reads.
 
 mod check;
 mod comparison;
@@ -25,7 +25,7 @@ use super::ShardWorld;
 use super::actor::{Turn, is_quorum, shard_id};
 use super::replica::{Call, KEYS, Message, Replica, Row, View};
 use super::state::State;
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::script::Object;
 use crate::worlds::versions::{Sender, VersionWorld};
 
@@ -131,7 +131,7 @@ impl ShardWorld {
         self.setup.local.map(|_| {
             let mut ledger = Ledger::default();
             ledger.start_comparison(0, Fences::new());
-            ledger.finish_comparison::<Less>(0, 0, Default::default(), &Fences::new());
+            ledger.finish_comparison::<MutantRules>(0, 0, Default::default(), &Fences::new());
             Arc::new(ledger)
         })
     }
@@ -160,14 +160,14 @@ impl ShardWorld {
         };
         let row = match *sender == Sender::Unversioned {
             true => Row::object(0),
-            false => replica.keys[0].agrees::<Less>().then(|| replica.current_row())?,
+            false => replica.keys[0].agrees::<MutantRules>().then(|| replica.current_row())?,
         };
         let (member, ballot) = (message.member, replica.cell(row)?.accepted.as_ref()?.ballot);
         Some(Vote { member, row, ballot })
     }
 }
 
-/// Tells each ledger of the ballots that its replica has accepted since `before`.
+/// Records in each ledger the ballots that its replica has accepted since `before`.
 pub(super) fn record_changes(before: &[Arc<Replica>], replicas: &mut [Arc<Replica>]) {
     for (old, new) in before.iter().zip(replicas).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
         let ballots = new.rows().map(|(row, cell)| (row, cell.ballot()));

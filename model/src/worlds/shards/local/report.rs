@@ -4,7 +4,7 @@ use trellis_spec::local::{Ledger, Report, Token};
 use trellis_spec::shard::Fence;
 use trellis_spec::version::RowId;
 
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::shards::ShardWorld;
 use crate::worlds::shards::actor::shard_id;
 use crate::worlds::shards::replica::{KEYS, Replica, Row, Value};
@@ -60,7 +60,7 @@ impl ShardWorld {
     fn subjects(&self, replica: &Replica, key: u8) -> impl Iterator<Item = Subject> {
         let versions = self.versions();
         let unversioned = versions.is_none_or(|versions| versions.has_gates());
-        let versioned = versions.map(|_| (replica.current_row(), Some(replica.keys[0].agrees::<Less>())));
+        let versioned = versions.map(|_| (replica.current_row(), Some(replica.keys[0].agrees::<MutantRules>())));
         versioned
             .into_iter()
             .chain(unversioned.then_some((Row::object(key), None)))
@@ -71,9 +71,10 @@ impl ShardWorld {
 fn fences(state: &State, replica: &Replica, key: u8) -> Vec<Option<Fence>> {
     let shard = shard_id(replica.shard);
     let maps = state.maps.iter();
-    let maps = maps.filter(|map| map.route::<Less>(KEYS[usize::from(key)]).includes(shard));
+    let maps = maps.filter(|map| map.route::<MutantRules>(KEYS[usize::from(key)]).includes(shard));
     let carried = maps.map(|map| map.fence(shard));
-    let adopted = |carried: Fence| match carried.version > 0 && carried.replaces::<Less>(replica.fence.as_ref()) {
+    let adopted = |carried: Fence| match carried.version > 0 && carried.replaces::<MutantRules>(replica.fence.as_ref())
+    {
         true => Some(carried),
         false => replica.fence.clone(),
     };
@@ -96,15 +97,16 @@ fn report(
             let id = RowId::Version(version.id);
             let version = Row { id, ..row };
             let ballot = replica.cell(version).map(|cell| cell.ballot()).unwrap_or_default();
-            ledger.is_version_confirmed::<Less>((&key, held.ballot), (&version.stored_key(replica.shard), ballot))
+            ledger
+                .is_version_confirmed::<MutantRules>((&key, held.ballot), (&version.stored_key(replica.shard), ballot))
         }
-        (Some(held), _) => ledger.is_confirmed::<_, Less>(&key, held),
+        (Some(held), _) => ledger.is_confirmed::<_, MutantRules>(&key, held),
         (None, _) => ledger.is_absence_confirmed(&key),
     };
     Report {
         accepted,
         is_confirmed,
-        staleness_ms: ledger.staleness_ms::<Less>(&key, fence, now_ms),
+        staleness_ms: ledger.staleness_ms::<MutantRules>(&key, fence, now_ms),
         gate: replica.gate.gate,
         agrees,
     }

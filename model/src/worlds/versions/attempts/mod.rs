@@ -1,7 +1,7 @@
 //! The [attempt log](trellis_spec::version::attempts) of one object, with its writers and both collectors.
 //!
-//! A script lists the attempts that store the object. The first writer uploads the blocks, and each later one restores the
-//! first version of the writer before it. All writers run concurrently.
+//! A script lists the attempts that store the object. The first writer uploads the blocks, and each later one restores
+//! the first version of the writer before it. All writers run concurrently.
 //!
 //! | Letter | Meaning |
 //! |---|---|
@@ -27,7 +27,7 @@ use trellis_spec::version::{Command, Outcome, VersionId};
 use self::rows::{KEY, Log, OBJECT, Replicas, null_row};
 use super::REPLICAS;
 use crate::search::check::{Report, Search, explore};
-use crate::worlds::rules::{Less, sound, without};
+use crate::worlds::rules::{MutantRules, sound, without};
 
 /// The deadline of the block references, in microseconds.
 const DEADLINE: u64 = 50;
@@ -41,7 +41,7 @@ pub struct AttemptWorld {
     is_legacy: bool,
     /// The versions that can be deleted.
     ids: Vec<VersionId>,
-    lacks: Option<Flaw>,
+    missing_guard: Option<Flaw>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ pub enum Action {
 }
 
 impl AttemptWorld {
-    pub(crate) fn new(script: &str, lacks: Option<Flaw>) -> Self {
+    pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let is_legacy = script.starts_with('L');
         let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
         let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
@@ -119,7 +119,7 @@ impl AttemptWorld {
             lines,
             is_legacy,
             ids,
-            lacks,
+            missing_guard,
         }
     }
 
@@ -128,7 +128,7 @@ impl AttemptWorld {
             return;
         };
         let Line { attempt, source, .. } = self.lines[at];
-        match (recording.step::<Less>(), source) {
+        match (recording.step::<MutantRules>(), source) {
             (RecordingStep::Append, _) => {
                 let swap = AttemptLog::appending(state.log.read(), OBJECT, &[attempt]);
                 let until = source.map_or(DEADLINE, |_| u64::MAX);
@@ -144,7 +144,7 @@ impl AttemptWorld {
             _ => {}
         }
         // Sending changes nothing until a request arrives, so it needs no step of its own.
-        state.attempts[at] = match recording.step::<Less>() {
+        state.attempts[at] = match recording.step::<MutantRules>() {
             RecordingStep::Append | RecordingStep::VerifySource => Progress::Recording(recording),
             RecordingStep::Send => Progress::Sent,
             RecordingStep::Reject => Progress::Abandoned,
@@ -159,7 +159,7 @@ impl AttemptWorld {
                     return;
                 };
                 state.blocks = Blocks::Unreferenced;
-                !must_read_log::<Less>(gate)
+                !must_read_log::<MutantRules>(gate)
             }
             Blocks::Kept => state.log.proves_death(by, DEADLINE),
             Blocks::Unreferenced => state.log.read().is_none(),
@@ -179,13 +179,15 @@ fn collect_log(state: &mut State, excluded: usize) {
         state.collection = read.map(|read| (read.clone(), Vec::new()));
         return;
     };
-    if let Some(removal) = AttemptLog::removal::<Less>(read, &address, proofs) {
+    if let Some(removal) = AttemptLog::removal::<MutantRules>(read, &address, proofs) {
         state.log.swap(by, removal, u64::MAX);
         (state.collection, state.collections) = (None, state.collections + 1);
         return;
     }
     let log = read.content.live().and_then(Row::attempt_log);
-    let inquiries = log.map(|log| log.inquiries::<Less>(&address)).unwrap_or_default();
+    let inquiries = log
+        .map(|log| log.inquiries::<MutantRules>(&address))
+        .unwrap_or_default();
     if let Some(inquiry) = inquiries.into_iter().rev().nth(proofs.len())
         && let (Finding::Dead(proof), _) = state.replicas.inquire(excluded, by, inquiry.row, inquiry.until)
     {
@@ -230,7 +232,7 @@ impl Model for AttemptWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.lacks.map_or_else(sound, without).take_effect();
+        self.missing_guard.map_or_else(sound, without).take_effect();
         let mut next = last.clone();
         match action {
             Action::Record(at, excluded) => self.record(&mut next, at, excluded),

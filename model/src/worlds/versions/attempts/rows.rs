@@ -1,6 +1,6 @@
 //! The rows of the attempts world, and operations that run on them in one step.
 
-use trellis_spec::block::{Finding, Inquiry, Names};
+use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -13,7 +13,7 @@ use trellis_spec::version::{
     Body, Command, Input, KeyRows, Outcome, Request, Response, RowId, State, Step, Version, VersionId,
 };
 
-use crate::worlds::rules::Less;
+use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::REPLICAS;
 use crate::worlds::versions::layout::View;
 use crate::worlds::versions::replica::initial_rows;
@@ -36,7 +36,7 @@ pub(super) struct Replicas([(KeyRows<Object>, Gate); REPLICAS]);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Log(Cell<Row>);
 
-impl Names for Object {
+impl RefersToBlocks for Object {
     fn names(&self, version: row::VersionId) -> bool {
         version == OBJECT
     }
@@ -89,7 +89,7 @@ impl Replicas {
     fn serve_versioned(&mut self, at: usize, request: &Request<Object>) -> Response<Object> {
         let (rows, gate) = &mut self.0[at];
         *gate = Gate::Enabled;
-        rows.serve::<Less>(Stamp::ZERO, 0, request).response
+        rows.serve::<MutantRules>(Stamp::ZERO, 0, request).response
     }
 
     /// Runs a command on a quorum.
@@ -129,11 +129,11 @@ impl Replicas {
         until: u64,
     ) -> (Finding<Version<Object>>, Gate) {
         let (_, id) = VersionedKey::of_row(&row.key, 0).expect("the address is that of a version row");
-        let inquiry = Inquiry::<_, Less>::new(View::Old.sets(), row, OBJECT, until);
+        let inquiry = Inquiry::<_, MutantRules>::new(View::Old.sets(), row, OBJECT, until);
         let finding = complete(inquiry, by, &Vec::from_iter(quorum(excluded)), |at, request| {
             let served = self.0[at]
                 .0
-                .serve::<Less>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
+                .serve::<MutantRules>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
             let Response::Version { reply, .. } = served.response else {
                 unreachable!("the request is for a version row")
             };
@@ -154,13 +154,13 @@ impl Log {
 
     /// Runs a compare-and-swap under a stamp no later than `until`, and returns whether it succeeded.
     pub(super) fn swap(&mut self, by: Incarnation, swap: Swap, until: u64) -> bool {
-        let swap = Conditional::<_, _, Less>::new(Log::sets(), op_id(by), swap, until);
+        let swap = Conditional::<_, _, MutantRules>::new(Log::sets(), op_id(by), swap, until);
         matches!(self.complete(swap, by), ConditionalOutcome::Written(_))
     }
 
     /// Runs the block collector's inquiry, and returns whether the object is dead.
     pub(super) fn proves_death(&mut self, by: Incarnation, until: u64) -> bool {
-        let inquiry = Inquiry::<Row, Less>::new(Log::sets(), KEY.attempt_log(OBJECT), OBJECT, until);
+        let inquiry = Inquiry::<Row, MutantRules>::new(Log::sets(), KEY.attempt_log(OBJECT), OBJECT, until);
         matches!(self.complete(inquiry, by), Finding::Dead(_))
     }
 
@@ -170,7 +170,7 @@ impl Log {
 
     fn complete<A: register::Attempt<Row>>(&mut self, attempt: A, by: Incarnation) -> A::Outcome {
         complete(attempt, by, &[0], |_, request| {
-            let served = self.0.serve::<Less>(Stamp::ZERO, request);
+            let served = self.0.serve::<MutantRules>(Stamp::ZERO, request);
             if let Some(cell) = served.changed {
                 self.0 = cell;
             }

@@ -1,14 +1,14 @@
-//! Ways through a world of blocks: steps as messages between clients, the collector and nodes, and notes at them.
+//! The steps of a block world as the messages and notes of a sequence diagram.
 
 use stateright::{Expectation, Model};
 
-use super::show::{answer, call, data, references, version};
+use super::show::{call, data, references, show_reply, version};
 use super::state::State;
 use super::{Action, BlockWorld, Verdict, numbered, rules};
-use crate::story::walk::Told;
-use crate::worlds::rows::{Event, Line, Names, Over, Party, Table};
+use crate::story::walk::Replayable;
+use crate::worlds::rows::{Event, Line, Names, NoteScope, Party, Table};
 
-impl Told for BlockWorld {
+impl Replayable for BlockWorld {
     type Verdict = Verdict;
 
     fn names(&self) -> Names {
@@ -30,29 +30,29 @@ impl Told for BlockWorld {
     }
 
     fn events(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
-        rules::enter(self.lacks);
-        let mut events = self.happening(last, action, names);
-        let mut next = last.without_news();
+        rules::select(self.missing_guard);
+        let mut events = self.action_events(last, action, names);
+        let mut next = last.without_results();
         self.act(&mut next, action);
-        let heard = (0..)
+        let results = (0..)
             .zip(&next.processes)
-            .filter_map(|(at, process)| Some((at, process.news.text()?)));
-        events.extend(heard.map(|(at, news)| note(Party::Client(at), news)));
+            .filter_map(|(at, process)| Some((at, process.result.text()?)));
+        events.extend(results.map(|(at, text)| note(Party::Client(at), text)));
         events
     }
 
     fn step(&self, last: &State, action: Action, names: &Names) -> (String, State, Names) {
         let events = self.events(last, action, names);
-        let lines: Vec<String> = events.iter().map(|event| told(last, event)).collect();
+        let lines: Vec<String> = events.iter().map(|event| describe_event(last, event)).collect();
         let mut next = last.clone();
         self.act(&mut next, action);
-        self.purge(&mut next);
+        self.drop_obsolete(&mut next);
         let names = if self.sorted {
             names.sorted(&next.nodes)
         } else {
             names.clone()
         };
-        self.tidy(&mut next);
+        self.normalize(&mut next);
         (lines.join("; "), next, names)
     }
 
@@ -73,12 +73,12 @@ impl Told for BlockWorld {
 }
 
 impl BlockWorld {
-    fn happening(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
+    fn action_events(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
         let place = |at: u8| Party::Node(names.of(at));
         let at_node = |at: u8, text: &str| vec![note(place(at), text)];
         match action {
-            Action::Inquire(asked) => {
-                let text = format!("asks whether {} is dead", version(numbered(asked)));
+            Action::Inquire(number) => {
+                let text = format!("checks whether {} is dead", version(numbered(number)));
                 vec![note(Party::Client(self.collector()), &text)]
             }
             Action::Deliver(at, node) => self.exchange(last, (at, node), names, Line::Answer),
@@ -88,12 +88,12 @@ impl BlockWorld {
                 self.act(&mut after, action);
                 let left = &after.nodes[usize::from(node)];
                 let left = format!("references: {}; data: {}", references(left), data(left));
-                let asked = self
+                let request = self
                     .exchange(last, (at, node), names, Line::LostAnswer)
                     .into_iter()
                     .take(1);
                 let crash = note(place(node), &format!("crashes after its first step, with {left}"));
-                asked.chain([crash]).collect()
+                request.chain([crash]).collect()
             }
             Action::Patience(at) => vec![note(Party::Client(at), "stops waiting for the others")],
             Action::Late(node, index) => {
@@ -130,30 +130,30 @@ impl BlockWorld {
         }
     }
 
-    /// A process asks, a node answers.
+    /// The request of a process, and the node's reply.
     fn exchange(&self, last: &State, (at, node): (u8, u8), names: &Names, line: Line) -> Vec<Event> {
-        let Some(asked) = &last.processes[usize::from(at)].call else {
+        let Some(request) = &last.processes[usize::from(at)].call else {
             return Vec::new();
         };
         let (client, place) = (Party::Client(at), Party::Node(names.of(node)));
         let mut served = (*last.nodes[usize::from(node)]).clone();
-        let said = self.handle(&mut served, asked, false).map(|said| answer(&said));
+        let reply = self.handle(&mut served, request, false).map(|reply| show_reply(&reply));
         vec![
-            message(client, place, Line::Request, call(asked)),
-            message(place, client, line, said.unwrap_or_default()),
+            message(client, place, Line::Request, call(request)),
+            message(place, client, line, reply.unwrap_or_default()),
         ]
     }
 }
 
 fn note(party: Party, text: &str) -> Event {
-    Event::Note(Over::One(party), text.to_owned())
+    Event::Note(NoteScope::One(party), text.to_owned())
 }
 
 fn message(from: Party, to: Party, line: Line, text: String) -> Event {
     Event::Message { from, to, line, text }
 }
 
-fn told(state: &State, event: &Event) -> String {
+fn describe_event(state: &State, event: &Event) -> String {
     let name = |party: &Party| match party {
         Party::Client(at) => state.name(usize::from(*at)),
         Party::UnderWay => "late".to_owned(),
@@ -164,7 +164,7 @@ fn told(state: &State, event: &Event) -> String {
             let lost = if *line == Line::LostAnswer { " (lost)" } else { "" };
             format!("{} to {}: {text}{lost}", name(from), name(to))
         }
-        Event::Note(Over::One(party), text) => format!("{} {text}", name(party)),
-        Event::Note(Over::All, text) => text.clone(),
+        Event::Note(NoteScope::One(party), text) => format!("{} {text}", name(party)),
+        Event::Note(NoteScope::All, text) => text.clone(),
     }
 }

@@ -1,4 +1,4 @@
-//! How scripts are read, and how texts and tables of ways are written.
+//! Parsing of scripts, and formatting of tables and diagram labels.
 
 use trellis_model::operations::script::{Kind, Script};
 use trellis_model::operations::value::{Condition, OpIndex};
@@ -6,7 +6,7 @@ use trellis_model::story::{mermaid, svg};
 use trellis_model::worlds::rows::Table;
 
 #[test]
-fn the_notation_is_read() {
+fn script_notation_is_parsed() {
     let script = Script::parse("W|IM|RR|DEL@1;AGAIN1").unwrap();
     let kinds: Vec<Kind> = script.deeds.iter().map(|deed| deed.kind).collect();
     let aimed = Kind::Put(Condition::WrittenBy(OpIndex(0)));
@@ -27,7 +27,7 @@ fn the_notation_is_read() {
 }
 
 #[test]
-fn tables_are_folded_where_they_are_widest() {
+fn wide_tables_wrap_their_widest_column() {
     let cells = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
     let narrow = Table {
         head: cells(["node", "value", "keeps"]),
@@ -50,7 +50,7 @@ fn tables_are_folded_where_they_are_widest() {
 }
 
 #[test]
-fn nothing_in_a_text_ends_it() {
+fn mermaid_special_characters_are_escaped() {
     assert_eq!(
         mermaid::escaped("#0; %%{x}\nA --> \"B\" & $$"),
         "#35;0#59; #37;#37;{x} A --#62; #34;B#34; #38; #36;#36;"
@@ -58,7 +58,7 @@ fn nothing_in_a_text_ends_it() {
 }
 
 #[test]
-fn texts_fit_and_end_nothing() {
+fn svg_text_is_wrapped_and_escaped() {
     assert_eq!(svg::wrapped("one two three", 8 * 7), ["one two", "three"]);
     assert_eq!(svg::wrapped("", 100), Vec::<String>::new());
     assert_eq!(svg::wrapped("averyverylongword x", 56), ["averyverylongword", "x"]);

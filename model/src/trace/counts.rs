@@ -1,19 +1,19 @@
-//! How much of a trace was checked.
+//! Counts the records that a replay has checked.
 
 use std::fmt::{self, Display, Formatter};
 
 use trellis_spec::trace::Record;
 
-/// How much was checked, and how much could not be.
+/// The numbers of checked records by kind, and of records that could not be checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Files.
+pub struct ReplayCounts {
+    /// Trace files.
     pub files: u64,
-    /// Lives of nodes.
+    /// Node starts.
     pub lives: u64,
     /// Steps of replicas.
     pub steps: u64,
-    /// Of them, those whose row was known from an earlier step.
+    /// Replica steps whose row was known from an earlier step.
     pub linked: u64,
     /// Attempts on rows.
     pub attempts: u64,
@@ -21,56 +21,56 @@ pub struct Tally {
     pub listings: u64,
     /// Syncs of rows.
     pub syncs: u64,
-    /// Candidacies.
+    /// Candidacies in layout elections.
     pub elections: u64,
     /// Steps of electors.
     pub electors: u64,
     /// Deletions of buckets.
     pub deletions: u64,
-    /// Requests about rows that were turned away.
+    /// Requests for rows that epoch fencing rejected.
     pub refused: u64,
-    /// Pages that replicas showed.
+    /// Pages that replicas returned.
     pub pages: u64,
-    /// Of the steps of replicas, these requests and these pages, those of which it is known what the node knew of layouts.
+    /// Replica steps, rejected requests and pages for which the node's layout state is known.
     pub doors: u64,
-    /// Changes of what nodes know of layouts, and partitions that they cleared.
+    /// Changes of a node's layout state, and partitions that a node cleared.
     pub layouts: u64,
-    /// Decisions about tombstones and floors: reported, judged, forgotten, raised.
+    /// Tombstone reports, purge decisions, purges, and raised purge watermarks.
     pub forgetting: u64,
-    /// Decisions about blocks: kept, let go of, deleted, placed, pulled.
+    /// Decisions to store, release, delete, place or pull blocks.
     pub blocks: u64,
-    /// Steps of attempts.
+    /// Inputs to state machines.
     pub told: u64,
-    /// Requests that were sent for them.
+    /// Requests that were sent for state machines.
     pub sent: u64,
-    /// Records that end before their attempt did, for its pages were too large.
+    /// Records that were truncated because their pages were too large.
     pub cut_off: u64,
-    /// Records that the nodes left out.
+    /// Records that the nodes dropped.
     pub lost: u64,
-    /// Places where parts of a trace are missing, or cut off before the node's end.
+    /// Missing parts, and parts that end in an incomplete record.
     pub gaps: u64,
 }
 
-/// How much of one attempt was checked.
+/// The counts for the replay of one state machine.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Checked {
+pub(super) struct MachineCounts {
     pub(super) told: u64,
     pub(super) sent: u64,
     pub(super) cut_off: u64,
 }
 
-impl Checked {
-    /// A record that is one step, and no more.
-    pub(super) fn alone((): ()) -> Self {
-        Checked::default()
+impl MachineCounts {
+    /// Returns the counts for a record that is a single step of a rule, which are all zero.
+    pub(super) fn single_step((): ()) -> Self {
+        MachineCounts::default()
     }
 }
 
-/// One of the numbers.
-type Count = fn(&mut Tally) -> &mut u64;
+/// Selects one of the counters.
+type Count = fn(&mut ReplayCounts) -> &mut u64;
 
-impl Tally {
-    /// What counts such records, if anything does.
+impl ReplayCounts {
+    /// Returns the counter for this kind of record, if there is one.
     pub(super) fn kind(record: &Record) -> Option<Count> {
         let count: Count = match record {
             Record::Attempt(_) => |tally| &mut tally.attempts,
@@ -101,8 +101,8 @@ impl Tally {
         Some(count)
     }
 
-    /// Something that this counts was checked so far.
-    pub(super) fn ran(&mut self, checked: Checked, kind: Option<Count>) {
+    /// Adds the counts for one record.
+    pub(super) fn add(&mut self, checked: MachineCounts, kind: Option<Count>) {
         if let Some(kind) = kind {
             *kind(self) += 1;
         }
@@ -111,22 +111,22 @@ impl Tally {
         self.cut_off += checked.cut_off;
     }
 
-    /// Was anything checked?
-    pub(super) fn is_any(&self) -> bool {
-        let nothing = Tally {
+    /// Returns whether any record was checked.
+    pub(super) fn has_checked_any(&self) -> bool {
+        let nothing = ReplayCounts {
             files: self.files,
             lives: self.lives,
             lost: self.lost,
             gaps: self.gaps,
-            ..Tally::default()
+            ..ReplayCounts::default()
         };
         *self != nothing
     }
 }
 
-impl Display for Tally {
+impl Display for ReplayCounts {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Tally {
+        let ReplayCounts {
             files,
             lives,
             steps,

@@ -1,9 +1,10 @@
-//! C7 and C7r: where the copies are.
+//! C7 and C7r: which nodes hold an acknowledged value during and after a transition.
 
 use trellis_spec::flaw::Flaw;
 
 use super::c6_transition::{
-    available, calm_exchange, calm_overlap, compared, exchange, one_more, overlap, there_and_back, three, transit, two,
+    available, compared, exchange, exchange_one_settler, one_more, overlap, overlap_one_settler, there_and_back, three,
+    transit, two,
 };
 use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::rows::{DiskLoss, Disks, Settlers, Snapshots, World};
@@ -45,11 +46,11 @@ pub(crate) fn claim() -> Claim {
                 available(world, three)
             })
             .took(2),
-            Size::near("W", "ABC, then BCD", overlap).took(97),
+            Size::long_breadth_first("W", "ABC, then BCD", overlap).took(97),
             Size::large("INM", "AB, then BC", 5_256_562, two).took(527),
             Size::long_strides("INM", "AB, then BC, in strides", None, two),
-            Size::long_strides("W", "ABC, then BCD, in strides", None, calm_overlap),
-            Size::long_strides("W", "ABC, then ADE, in strides", None, calm_exchange),
+            Size::long_strides("W", "ABC, then BCD, in strides", None, overlap_one_settler),
+            Size::long_strides("W", "ABC, then ADE, in strides", None, exchange_one_settler),
             Size::long_walk(
                 "W|INM",
                 "ABC, then BCD, nodes crash, many walks",
@@ -64,61 +65,61 @@ pub(crate) fn claim() -> Claim {
             overlapping(Flaw::ViewNotAdopted),
             overlapping(Flaw::PullDoesNotWedge),
             overlapping(Flaw::QuorumOfNewest),
-            Mutant::rule(Flaw::QuorumOfUnion, Size::chase("W", "ABC, then ADE", exchange)),
+            Mutant::rule(Flaw::QuorumOfUnion, Size::deep_walk("W", "ABC, then ADE", exchange)),
             Mutant::rule(
                 Flaw::ComparedToOne,
-                Size::chase("W", "ABC, then BCD, syncs compare first", |world| {
+                Size::deep_walk("W", "ABC, then BCD, syncs compare first", |world| {
                     compared(world, overlap)
                 }),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "trees-lag",
                 "the digest is updated together with the rows, so no sync finishes while a queue of changes lags",
-                Size::chase("W", "ABC, then BCD, trees lag behind rows", lagging),
+                Size::deep_walk("W", "ABC, then BCD, trees lag behind rows", lagging),
             ),
             overlapping(Flaw::SyncFromOne),
-            Mutant::rule(Flaw::SyncSkipsOlder, Size::chase("W", "ABC, BCD, CDE", three)),
+            Mutant::rule(Flaw::SyncSkipsOlder, Size::deep_walk("W", "ABC, BCD, CDE", three)),
             overlapping(Flaw::SyncOfNothing),
-            Mutant::rule(Flaw::PullsKeptAcrossViews, Size::chase("W", "ABC, BCD, CDE", three)),
+            Mutant::rule(Flaw::PullsKeptAcrossViews, Size::deep_walk("W", "ABC, BCD, CDE", three)),
             Mutant::rule(
                 Flaw::SyncCutShort,
-                Size::chase("W;W@1", "ABC, then ADE, one row a page", paged),
+                Size::deep_walk("W;W@1", "ABC, then ADE, one row a page", paged),
             ),
             overlapping(Flaw::RetiresEarly),
             overlapping(Flaw::RetiresAlone),
-            Mutant::rule(Flaw::DropsEarly, Size::chase("W", "ABC, then ADE", exchange)),
-            Mutant::rule(Flaw::DropsUnretired, Size::chase("W", "ABC, then ADE", exchange)),
+            Mutant::rule(Flaw::DropsEarly, Size::deep_walk("W", "ABC, then ADE", exchange)),
+            Mutant::rule(Flaw::DropsUnretired, Size::deep_walk("W", "ABC, then ADE", exchange)),
             Mutant::rule(
                 Flaw::ReadmitsAfterGap,
-                Size::chase("W", "ABC, ABD, ABC", there_and_back),
+                Size::deep_walk("W", "ABC, ABD, ABC", there_and_back),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "fence-not-durable",
                 "a source replies to a pull only after the view of that pull is durable",
-                Size::chase("W", "ABC, then BCD, a node crashes, pulls do not wait", dirty_pulls),
+                Size::deep_walk("W", "ABC, then BCD, a node crashes, pulls do not wait", dirty_pulls),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "snapshot-before-fence",
                 "a source reads its rows after it adopted the puller's view",
-                Size::chase("W", "ABC, then BCD, rows read before", snapshots),
+                Size::deep_walk("W", "ABC, then BCD, rows read before", snapshots),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "lost-disk-same-identity",
                 "a disk that lost its content rejoins under a new identity",
-                Size::chase("W", "ABC, then BCD, a disk is lost", lost_disk),
+                Size::deep_walk("W", "ABC, then BCD, a disk is lost", lost_disk),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "damaged-disk-syncs",
                 "a disk that lost part of its content rejoins under a new identity; syncing under the old identity is \
                  not enough",
-                Size::chase("W;R", "ABC, then BCD, a damaged disk", damaged),
+                Size::deep_walk("W;R", "ABC, then BCD, a damaged disk", corrupt_disk),
             ),
         ],
     }
 }
 
 fn overlapping(flaw: Flaw) -> Mutant {
-    Mutant::rule(flaw, Size::chase("W", "ABC, then BCD", overlap))
+    Mutant::rule(flaw, Size::deep_walk("W", "ABC, then BCD", overlap))
 }
 
 fn one_by_one(world: &mut World) {
@@ -141,7 +142,7 @@ fn crashing(world: &mut World) {
     world.disks = Disks::Grouped { crashes: 1 };
 }
 
-/// Who comes back may do so because of what only a node that crashed since knew.
+/// A node may rejoin on the basis of a retirement that was known only to a node that has since crashed.
 fn crashing_one(world: &mut World) {
     transit(world, &[&[0], &[1], &[0]]);
     world.disks = Disks::Grouped { crashes: 1 };
@@ -177,8 +178,9 @@ fn lost_disk(world: &mut World) {
     world.disk_loss = DiskLoss::Unnoticed;
 }
 
-/// A damaged node has fewer copies until it has synced, so that only what is read is checked.
-fn damaged(world: &mut World) {
+/// A node with a corrupt disk is missing rows until it has synced, so the invariants about their placement are not
+/// checked.
+fn corrupt_disk(world: &mut World) {
     overlap(world);
     world.disk_loss = DiskLoss::Noticed;
     world

@@ -1,10 +1,10 @@
-//! Where a handler runs: what it knows there, and what it sends.
+//! The context in which a protocol's handlers run: the configuration that they know, and the messages that they send.
 
 use std::fmt::{self, Debug, Formatter};
 
 use crate::operations::value::{Key, OpIndex};
 
-/// Who sends and receives.
+/// The sender or recipient of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Party {
     /// A node.
@@ -14,18 +14,18 @@ pub enum Party {
 }
 
 impl Party {
-    /// Is it a node?
+    /// Whether the party is a node.
     pub fn is_node(self) -> bool {
         matches!(self, Party::Node(_))
     }
 }
 
-/// Some nodes, as bits: states are copied and compared all the time.
+/// A set of nodes. It is a bit mask because the search copies and compares states very often.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nodes(pub u8);
 
 impl Nodes {
-    /// This one, if it is a node.
+    /// The set that contains only `party`. It is empty if `party` is a client.
     pub fn of(party: Party) -> Self {
         match party {
             Party::Node(node) => Nodes(1 << node),
@@ -33,12 +33,12 @@ impl Nodes {
         }
     }
 
-    /// Adds this one, if it is a node.
+    /// Adds `party` if it is a node.
     pub fn add(&mut self, party: Party) {
         self.0 |= Nodes::of(party).0;
     }
 
-    /// How many they are.
+    /// The number of nodes in the set.
     pub fn count(self) -> usize {
         self.0.count_ones() as usize
     }
@@ -51,26 +51,27 @@ impl Debug for Nodes {
     }
 }
 
-/// The nodes that keep the register, from one suspicion to the next. Their order is the chain's, where there is one.
+/// The nodes that replicate the register between two membership changes. In a chain protocol, their order is that of
+/// the chain.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Config {
-    /// Its number. The configuration service never gives one twice.
+    /// The configuration's number. The configuration service never reuses one.
     pub epoch: u8,
-    /// In order.
+    /// The members, in order.
     pub members: Vec<u8>,
 }
 
-/// Where a node that joins comes in that order.
+/// The position of a joining node among the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// It leads.
+    /// The node becomes the head.
     First,
-    /// It is the tail.
+    /// The node becomes the tail.
     Last,
 }
 
 impl Config {
-    /// The first one.
+    /// The initial configuration, with this number of nodes.
     pub fn first(nodes: u8) -> Self {
         Config {
             epoch: 0,
@@ -78,7 +79,7 @@ impl Config {
         }
     }
 
-    /// The next one, without a node.
+    /// The next configuration, in which `node` is removed.
     pub fn without(&self, node: u8) -> Self {
         let others = self.members.iter().copied().filter(|member| *member != node);
         Config {
@@ -87,7 +88,7 @@ impl Config {
         }
     }
 
-    /// The next one, with a node that was not in it.
+    /// The next configuration, in which `node` is added. It must not be a member yet.
     pub fn with(&self, node: u8, place: Place) -> Self {
         let mut members = self.members.clone();
         match place {
@@ -100,12 +101,12 @@ impl Config {
         }
     }
 
-    /// Is this party a member?
+    /// Whether `party` is a member.
     pub fn has(&self, party: Party) -> bool {
         self.place(party).is_some()
     }
 
-    /// How many members are a majority.
+    /// The size of a majority of the members.
     pub fn majority(&self) -> usize {
         self.members.len() / 2 + 1
     }
@@ -120,29 +121,29 @@ impl Config {
         self.members[self.members.len() - 1]
     }
 
-    /// Is it this party that leads?
+    /// Whether `party` is the first member.
     pub fn is_head(&self, party: Party) -> bool {
         party == Party::Node(self.head())
     }
 
-    /// Is it this party that comes last?
+    /// Whether `party` is the last member.
     pub fn is_tail(&self, party: Party) -> bool {
         party == Party::Node(self.tail())
     }
 
-    /// Who comes before a member.
+    /// The predecessor of a member.
     pub fn before(&self, party: Party) -> Option<Party> {
         let place = self.place(party)?;
         place.checked_sub(1).map(|place| Party::Node(self.members[place]))
     }
 
-    /// Who comes after a member.
+    /// The successor of a member.
     pub fn after(&self, party: Party) -> Option<Party> {
         let next = self.place(party)? + 1;
         self.members.get(next).map(|member| Party::Node(*member))
     }
 
-    /// All members but one party.
+    /// All members except `party`.
     pub fn others(&self, party: Party) -> impl Iterator<Item = u8> + '_ {
         let others = self.members.iter().copied();
         others.filter(move |member| Party::Node(*member) != party)
@@ -153,18 +154,18 @@ impl Config {
     }
 }
 
-/// What a handler knows besides its own state, and what it sends.
+/// The inputs of a handler other than its own state, and the messages that it has sent.
 #[derive(Debug)]
-pub struct Here<'a, M> {
-    /// Who runs.
+pub struct Context<'a, M> {
+    /// The party that runs the handler.
     pub me: Party,
-    /// The newest configuration that it knows.
+    /// The newest configuration that the party knows.
     pub config: &'a Config,
-    /// The number of the configuration under which its message was sent.
+    /// The epoch under which the message that is being handled was sent.
     pub sent_under: u8,
-    /// The number of the configuration in whose name it speaks: the one that it knows, where nothing is flawed.
+    /// The epoch that outgoing messages carry. Unless the protocol overrides it, this is the epoch of `config`.
     pub speaks_for: u8,
-    /// For a client: the node that is nearest.
+    /// For a client: the nearest node.
     pub nearest: u8,
     /// The key of the operation that a client is starting. Protocols with a single register ignore it.
     pub key: Key,
@@ -172,23 +173,26 @@ pub struct Here<'a, M> {
     stores: u32,
 }
 
-/// A message on its way out.
+#[doc(hidden)]
+pub use self::Context as Here;
+
+/// An outgoing message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent<M> {
-    /// For whom.
+    /// The recipient.
     pub to: Party,
-    /// What.
+    /// The contents.
     pub message: M,
-    /// The configuration in whose name it was sent.
+    /// The epoch under which the message was sent.
     pub epoch: u8,
-    /// How many durable writes its handler waited for before it was sent.
+    /// The number of durable writes that the handler waited for before it sent the message.
     pub stores: u32,
 }
 
-impl<'a, M: Clone> Here<'a, M> {
-    /// Nothing was sent yet.
+impl<'a, M: Clone> Context<'a, M> {
+    /// Creates a context in which no message has been sent yet.
     pub fn new(me: Party, config: &'a Config, sent_under: u8, nearest: u8) -> Self {
-        Here {
+        Context {
             me,
             config,
             sent_under,
@@ -210,7 +214,7 @@ impl<'a, M: Clone> Here<'a, M> {
         });
     }
 
-    /// Sends a message to all members, itself included if it is one.
+    /// Sends a message to all members, including the sender if it is one.
     pub fn send_all(&mut self, message: &M) {
         for member in &self.config.members {
             self.send(Party::Node(*member), message.clone());
@@ -224,21 +228,21 @@ impl<'a, M: Clone> Here<'a, M> {
         }
     }
 
-    /// Makes what was changed durable; what is sent from here on waits for it.
+    /// Counts a durable write of the changed state. Messages that are sent afterwards wait for it.
     pub fn store(&mut self) {
         self.stores += 1;
     }
 
-    /// Runs a handler of another protocol that this one is made of.
-    pub fn within<N: Clone, T>(&mut self, wrap: impl Fn(N) -> M, handler: impl FnOnce(&mut Here<'_, N>) -> T) -> T {
-        let mut inner = Here::new(self.me, self.config, self.sent_under, self.nearest);
+    /// Runs a handler of an embedded protocol, and converts its messages with `wrap`.
+    pub fn within<N: Clone, T>(&mut self, wrap: impl Fn(N) -> M, handler: impl FnOnce(&mut Context<'_, N>) -> T) -> T {
+        let mut inner = Context::new(self.me, self.config, self.sent_under, self.nearest);
         let result = handler(&mut inner);
-        self.absorb(inner, |here, sent| here.send(sent.to, wrap(sent.message)));
+        self.absorb(inner, |ctx, sent| ctx.send(sent.to, wrap(sent.message)));
         result
     }
 
-    /// Has `pass` send what a handler of another protocol sent, after as many durable writes.
-    pub fn absorb<N>(&mut self, inner: Here<'_, N>, pass: impl Fn(&mut Self, Sent<N>)) {
+    /// Calls `pass` to send each message of an embedded protocol's handler, after the same number of durable writes.
+    pub fn absorb<N>(&mut self, inner: Context<'_, N>, pass: impl Fn(&mut Self, Sent<N>)) {
         let before = self.stores;
         for sent in inner.sent {
             self.stores = before + sent.stores;
@@ -247,7 +251,7 @@ impl<'a, M: Clone> Here<'a, M> {
         self.stores = before + inner.stores;
     }
 
-    /// What was sent.
+    /// Returns the messages that the handler sent.
     pub fn into_sent(self) -> Vec<Sent<M>> {
         self.sent
     }

@@ -1,10 +1,10 @@
-//! C5: what the client of a conditional write is told.
+//! C5: the response to a conditional write is correct.
 
 use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use crate::claim::{Claim, Mutant, Size, told};
+use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Clocks, Deadlines, Op, Progress, Restamp, State, World};
 
@@ -23,37 +23,49 @@ pub(crate) fn claim() -> Claim {
                 "INM|AGAIN0",
                 "one retry, one operation at two coordinators",
                 54_916,
-                twin,
+                two_coordinators,
             )
             .took(1),
-            Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, 35_204, alone).took(0),
-            Size::large("W;IM|R", "no rival, two retries", 682_205, alone).took(14),
+            Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, 35_204, uncontended).took(0),
+            Size::large("W;IM|R", "no rival, two retries", 682_205, uncontended).took(14),
             Size::large("INM|INM", "two retries", 1_666_616, twice),
-            Size::large("INM|INM", "one retry, close or far", 353_642, leaping).took(6),
-            Size::near("INM|INM|R", "clocks in order", ordered),
-            Size::near("INM|IM|R", "clocks in order", ordered),
-            Size::near("INM|AGAIN0|R", "clocks in order", twin_ordered),
-            Size::near("INM|AGAIN0|DEL", "clocks in order", ordered),
-            Size::near("W|INM|CDEL", "strict, clocks in order", strict),
-            Size::five("INM|INM|R", "one retry", retrying),
-            Size::five("INM|INM|INM", "one retry", retrying),
+            Size::large("INM|INM", "one retry, close or far", 353_642, close_or_far_stamps).took(6),
+            Size::long_breadth_first("INM|INM|R", "clocks in order", ordered),
+            Size::long_breadth_first("INM|IM|R", "clocks in order", ordered),
+            Size::long_breadth_first("INM|AGAIN0|R", "clocks in order", two_coordinators_ordered),
+            Size::long_breadth_first("INM|AGAIN0|DEL", "clocks in order", ordered),
+            Size::long_breadth_first("W|INM|CDEL", "strict, clocks in order", strict),
+            Size::five_replicas("INM|INM|R", "one retry", retrying),
+            Size::five_replicas("INM|INM|INM", "one retry", retrying),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::AcceptIgnoresPromise, Size::hunt("INM|INM", "one retry", retrying)),
-            Mutant::rule(Flaw::PrepareBelowQuorum, Size::hunt("INM|INM", "one retry", retrying)),
+            Mutant::rule(
+                Flaw::AcceptIgnoresPromise,
+                Size::breadth_first("INM|INM", "one retry", retrying),
+            ),
+            Mutant::rule(
+                Flaw::PrepareBelowQuorum,
+                Size::breadth_first("INM|INM", "one retry", retrying),
+            ),
             Mutant::rule(
                 Flaw::RefusesUnsettled,
-                Size::hunt("W|INM|R", "strict, clocks in order", strict),
+                Size::breadth_first("W|INM|R", "strict, clocks in order", strict),
             ),
-            Mutant::rule(Flaw::ForgetsOwnProposal, Size::hunt("INM|INM", "one retry", retrying)),
+            Mutant::rule(
+                Flaw::ForgetsOwnProposal,
+                Size::breadth_first("INM|INM", "one retry", retrying),
+            ),
             Mutant::rule(
                 Flaw::RepeatsReplacedProposal,
-                Size::hunt("INM|IM", "one retry", retrying),
+                Size::breadth_first("INM|IM", "one retry", retrying),
             ),
-            Mutant::rule(Flaw::SettleRenames, Size::hunt("INM|INM", "one retry", retrying)),
+            Mutant::rule(
+                Flaw::SettleRenames,
+                Size::breadth_first("INM|INM", "one retry", retrying),
+            ),
             Mutant::rule(
                 Flaw::SettledLooksNew,
-                Size::hunt("W;IM|R", "no rival, two retries", alone),
+                Size::breadth_first("W;IM|R", "no rival, two retries", uncontended),
             ),
         ],
     }
@@ -61,12 +73,12 @@ pub(crate) fn claim() -> Claim {
 
 fn retrying(world: &mut World) {
     world.claims = vec![Property::sometimes("a condition failed", |_, state| {
-        told(state, |outcome| matches!(outcome, Outcome::Refused(_)))
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Refused(_)))
     })];
 }
 
-/// All writes but one are over when that one begins, and a reader is no rival.
-fn alone(world: &mut World) {
+/// All other writes finish before the conditional write starts. A concurrent read must not cause a conflict.
+fn uncontended(world: &mut World) {
     world.retries = 2;
     world.clocks = Clocks::InOrder;
     world.deadlines = Deadlines::Never;
@@ -82,14 +94,14 @@ fn alone(world: &mut World) {
     )];
 }
 
-fn twin(world: &mut World) {
+fn two_coordinators(world: &mut World) {
     world.claims = vec![Property::sometimes("both reported success", |_, state: &State| {
         state.outcomes().filter(|outcome| **outcome == Outcome::Wrote).count() == 2
     })];
 }
 
-fn twin_ordered(world: &mut World) {
-    twin(world);
+fn two_coordinators_ordered(world: &mut World) {
+    two_coordinators(world);
     world.clocks = Clocks::InOrder;
 }
 
@@ -98,7 +110,7 @@ fn twice(world: &mut World) {
     world.retries = 2;
 }
 
-fn leaping(world: &mut World) {
+fn close_or_far_stamps(world: &mut World) {
     retrying(world);
     world.restamp = Restamp::CloseOrFar;
 }

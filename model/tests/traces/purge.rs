@@ -1,7 +1,7 @@
-//! Tombstones that are forgotten, and floors that rise, right and wrong.
+//! Valid and forged traces of tombstone purges and purge watermarks (floors).
 
-use trellis_spec::tombstone::Inward;
-use trellis_spec::trace::{ForgottenRow, Grounds, JudgedRow, JudgedStep, RaisedFloor, ReportStep};
+use trellis_spec::tombstone::SyncActivity;
+use trellis_spec::trace::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedFloor, ReportStep};
 
 use super::fencing::{P, second, view};
 use super::*;
@@ -13,11 +13,11 @@ const GONE: usize = 7;
 const RAISED: usize = 8;
 const PULLED: usize = 9;
 
-fn grounds() -> Grounds {
-    Grounds {
+fn grounds() -> PurgeContext {
+    PurgeContext {
         view: view(1, 1),
         known_at: 0,
-        syncs: Inward::Quiet,
+        syncs: SyncActivity::Quiet,
     }
 }
 
@@ -30,15 +30,15 @@ fn reported(held: Stamp) -> Entry {
     }))
 }
 
-/// Everybody holds the tombstone.
+/// A purge decision for which all replicas hold the tombstone.
 fn judged() -> Entry {
-    let row = JudgedRow {
+    let row = PurgeDecision {
         key: b"nphotos".to_vec(),
         tombstone: stamp(5),
         reports: NODES.map(|node| (node, stamp(5))).to_vec(),
         goes: true,
     };
-    Entry::Record(Record::Judged(JudgedStep {
+    Entry::Record(Record::Judged(PurgeDecisionStep {
         partition: P,
         view: view(1, 1),
         sets: knowledge().replica_sets::<Sound>(P, view(1, 1)),
@@ -47,7 +47,7 @@ fn judged() -> Entry {
 }
 
 fn forgotten() -> Entry {
-    Entry::Record(Record::Forgotten(ForgottenRow {
+    Entry::Record(Record::Forgotten(PurgedRow {
         partition: P,
         entered: LayoutVersion(1),
         grounds: grounds(),
@@ -67,8 +67,8 @@ fn raised(entered: u64) -> Entry {
     }))
 }
 
-/// A row is written, deleted and forgotten; a sync raises the floor, which is told to nodes that pull then.
-fn life() -> Vec<Entry> {
+/// A row is written, deleted and purged. A sync then raises the watermark, and a later pull returns it.
+fn lifecycle() -> Vec<Entry> {
     let deletion = Accepted {
         content: Content::Tombstone,
         ..value(5)
@@ -91,16 +91,16 @@ fn life() -> Vec<Entry> {
 }
 
 #[test]
-fn a_tombstone_that_goes_as_it_may_comes_out_as_it_was_recorded() {
-    let replayed = one(&life());
+fn valid_tombstone_purge_replays() {
+    let replayed = one(&lifecycle());
     assert!(replayed.is_good(), "{replayed}");
     assert_eq!(replayed.tally.forgetting, 4);
 }
 
 #[test]
-fn a_report_of_something_else_than_is_there_is_named() {
-    let text = forged_of(life(), |entries| entries[REPORTED] = reported(stamp(6)));
-    assert_says(
+fn tombstone_report_that_differs_from_the_row_is_a_mismatch() {
+    let text = forged_of(lifecycle(), |entries| entries[REPORTED] = reported(stamp(6)));
+    assert_contains(
         &text,
         &[
             "record 4: the replica of row `nphotos` in partition 5 at node 0000000000000001",
@@ -108,17 +108,17 @@ fn a_report_of_something_else_than_is_there_is_named() {
             "recorded  held under 6.0007",
         ],
     );
-    // A floor is no report.
-    let text = forged_of(life(), |entries| entries.insert(GONE, reported(stamp(5))));
-    assert_says(&text, &["record 7: the replica", "recorded  held under 5.0007"]);
+    // A replica must not report its watermark in place of a row.
+    let text = forged_of(lifecycle(), |entries| entries.insert(GONE, reported(stamp(5))));
+    assert_contains(&text, &["record 7: the replica", "recorded  held under 5.0007"]);
 }
 
 #[test]
-fn who_forgets_or_reports_without_the_right_to_is_named() {
-    let text = forged_of(life(), |entries| {
-        entries[REPORTED].reported().grounds.syncs = Inward::Pulling;
+fn purge_or_report_during_a_sync_or_in_another_view_is_a_mismatch() {
+    let text = forged_of(lifecycle(), |entries| {
+        entries[REPORTED].reported().grounds.syncs = SyncActivity::Pulling;
     });
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 4: what node 0000000000000001 holds of partition 5",
@@ -126,19 +126,21 @@ fn who_forgets_or_reports_without_the_right_to_is_named() {
             "expected  no: nothing is purged or reported",
         ],
     );
-    let text = forged_of(life(), |entries| {
+    let text = forged_of(lifecycle(), |entries| {
         entries[FORGOTTEN].forgotten().grounds.view = view(1, 2)
     });
-    assert_says(
+    assert_contains(
         &text,
         &["record 6: what", "on reports under view 1-2? The node has view 1-1"],
     );
 }
 
 #[test]
-fn a_gc_that_does_not_wait_for_everybody_is_named() {
-    let text = forged_of(life(), |entries| _ = entries[JUDGED].judged().rows[0].reports.pop());
-    assert_says(
+fn purge_without_all_replicas_is_reported() {
+    let text = forged_of(lifecycle(), |entries| {
+        _ = entries[JUDGED].judged().rows[0].reports.pop()
+    });
+    assert_contains(
         &text,
         &[
             "record 5: GC of the tombstone of row `nphotos` in partition 5 at node 0000000000000001",
@@ -147,20 +149,20 @@ fn a_gc_that_does_not_wait_for_everybody_is_named() {
             "recorded  it can be purged",
         ],
     );
-    let text = forged_of(life(), |entries| {
+    let text = forged_of(lifecycle(), |entries| {
         let step = entries[JUDGED].judged();
         step.sets = ReplicaSets::new(vec![vec![NODES[0]]]);
     });
-    assert_says(
+    assert_contains(
         &text,
         &["record 5: a coordinator", "recorded  quorums of node 0000000000000001"],
     );
 }
 
 #[test]
-fn a_floor_that_falls_is_named() {
-    let text = forged_of(life(), |entries| entries[GONE].step().0.floor = stamp(4));
-    assert_says(
+fn decreasing_watermark_is_reported() {
+    let text = forged_of(lifecycle(), |entries| entries[GONE].step().0.floor = stamp(4));
+    assert_contains(
         &text,
         &[
             "record 7: the replica",
@@ -168,23 +170,23 @@ fn a_floor_that_falls_is_named() {
             "recorded  4.0007",
         ],
     );
-    let text = forged_of(life(), |entries| entries[RAISED].raised().floor = stamp(4));
-    assert_says(
+    let text = forged_of(lifecycle(), |entries| entries[RAISED].raised().floor = stamp(4));
+    assert_contains(
         &text,
         &["record 8: the floor of partition 5", "expected  at least 5.0007"],
     );
-    let text = forged_of(life(), |entries| {
+    let text = forged_of(lifecycle(), |entries| {
         let PageOf::Pull { floor, .. } = &mut entries[PULLED].page().of else {
-            panic!("a pull")
+            panic!("the page belongs to a pull")
         };
         *floor = stamp(6);
     });
-    assert_says(
+    assert_contains(
         &text,
         &["to a pull from", "a floor of at least 7.0007", "recorded  6.0007"],
     );
-    // What was not durable when the page began to be read need not be in it.
-    let mut entries = life();
+    // A page need not reflect changes that were not durable when the scan started.
+    let mut entries = lifecycle();
     entries[PULLED].page().durable = 21;
     entries[PULLED].page().of = PageOf::Pull {
         extent: Extent::Everything,
@@ -195,8 +197,8 @@ fn a_floor_that_falls_is_named() {
 }
 
 #[test]
-fn who_serves_where_it_entered_before_a_sync_raised_its_floor_is_named() {
-    // It left with the second layout, and comes back with the third.
+fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
+    // The node leaves in the second layout, and rejoins in the third.
     let (first, second) = (knowledge().newest().unwrap().clone(), second());
     let third = Layout {
         version: LayoutVersion(3),
@@ -208,10 +210,10 @@ fn who_serves_where_it_entered_before_a_sync_raised_its_floor_is_named() {
     let mut begin = known();
     begin.known().knowledge = newer.clone();
     let learned = Entry::Record(Record::Layouts(LayoutsStep {
-        told: Tiding::Elected(vec![third.clone()]),
-        news: News {
+        told: LayoutUpdate::Elected(vec![third.clone()]),
+        news: LayoutDelta {
             learned: vec![LayoutVersion(3)],
-            ..News::default()
+            ..LayoutDelta::default()
         },
         written_at: 21,
     }));
@@ -227,7 +229,7 @@ fn who_serves_where_it_entered_before_a_sync_raised_its_floor_is_named() {
     (served.view, served.entered, served.floor) = (view(1, 3), LayoutVersion(3), stamp(7));
     let entries = vec![opened(1, 0), begin, learned, raised(3), read];
     let text = forged_of(entries, |entries| _ = entries.remove(3));
-    assert_says(
+    assert_contains(
         &text,
         &[
             "record 3: the replica",

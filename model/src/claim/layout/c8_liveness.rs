@@ -6,7 +6,7 @@ use trellis_spec::register::WriteMode;
 
 use super::c6_transition::{EXCHANGE, OVERLAP, compared, transit};
 use crate::claim::{Claim, Mutant, Size};
-use crate::worlds::rows::search::drain::it_moves_on;
+use crate::worlds::rows::search::drain::transition_finishes;
 use crate::worlds::rows::{Collection, Settlers, World};
 
 pub(crate) fn claim() -> Claim {
@@ -33,27 +33,30 @@ pub(crate) fn claim() -> Claim {
                 "ABC, then ADE, C and E dead, tombstones are forgotten",
                 400,
                 15_934,
-                forgetting,
+                purging,
             )
             .took(4),
-            Size::long_strides("W", "ABC, then BCD, B dead", 28_279, calm_overlap).took(12),
+            Size::long_strides("W", "ABC, then BCD, B dead", 28_279, overlap_one_settler).took(12),
             Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", 1_306_359, overlap).took(164),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::SyncNeverSettles,
-                Size::chase("INM;R@1", "ABC, then BCD, B dead", overlap),
+                Size::deep_walk("INM;R@1", "ABC, then BCD, B dead", overlap),
             ),
             Mutant::rule(
                 Flaw::GatedRowNotPulledAgain,
-                Size::chase("W|DROP", "ABC, then BCD", deleting).seeded(9),
+                Size::deep_walk("W|DROP", "ABC, then BCD", deleting).seeded(9),
             ),
-            Mutant::around(
+            Mutant::configured(
                 "row-of-gone-bucket-waits",
                 "a row that cannot be settled because of a closed gate is skipped once its bucket is deleted",
-                Size::chase("W|DROP", "ABC, then BCD, fates are not known", unknown_fates).seeded(0),
+                Size::deep_walk("W|DROP", "ABC, then BCD, fates are not known", unknown_fates).seeded(0),
             ),
-            Mutant::rule(Flaw::RetiresWithAll, Size::chase("W", "ABC, then BCD, B dead", overlap)),
+            Mutant::rule(
+                Flaw::RetiresWithAll,
+                Size::deep_walk("W", "ABC, then BCD, B dead", overlap),
+            ),
         ],
     }
 }
@@ -61,7 +64,7 @@ pub(crate) fn claim() -> Claim {
 fn live(world: &mut World, layouts: &[&[u8]]) {
     transit(world, layouts);
     world.mode = WriteMode::Available;
-    world.claims.push(Property::always("it moves on", it_moves_on));
+    world.claims.push(Property::always("it moves on", transition_finishes));
 }
 
 fn alive(world: &mut World) {
@@ -73,8 +76,8 @@ fn overlap(world: &mut World) {
     world.dead = vec![1];
 }
 
-/// One node settles at a time.
-fn calm_overlap(world: &mut World) {
+/// Only one node settles a row at a time.
+fn overlap_one_settler(world: &mut World) {
     overlap(world);
     world.settlers = Settlers::OneAtATime;
 }
@@ -84,7 +87,7 @@ fn exchange(world: &mut World) {
     world.dead = vec![2, 4];
 }
 
-fn forgetting(world: &mut World) {
+fn purging(world: &mut World) {
     exchange(world);
     world.collection = Collection::On;
 }

@@ -1,21 +1,21 @@
-//! What is told of a step and of a state: names, messages, tables.
+//! The elements from which transcripts and diagrams are built: node names, events and state tables.
 
 use std::fmt::{self, Display};
 
-/// Letters in a line of a terminal.
+/// The width of a terminal line, in characters.
 const WIDTH: usize = 125;
 
-/// What replicas are called, column by column. Columns are sorted after each step, names follow them.
+/// The name of the replica in each column of a state. Columns are sorted after each step, and the names move with them.
 #[derive(Clone, Debug)]
 pub struct Names(Vec<char>);
 
 impl Names {
-    /// X, Y, Z, … in order of columns.
+    /// Names the replicas A, B, C, … in column order.
     pub fn plain(replicas: u8) -> Self {
         Names(('A'..).take(replicas.into()).collect())
     }
 
-    /// 0, 1, 2, … for nodes that messages name by their numbers.
+    /// Names the nodes 0, 1, 2, …, for worlds whose messages refer to nodes by number.
     pub fn numbers(nodes: u8) -> Self {
         Names(('0'..).take(nodes.into()).collect())
     }
@@ -25,14 +25,14 @@ impl Names {
         self.0.get(usize::from(column)).copied().unwrap_or('?')
     }
 
-    /// Names after the columns of `moved` were sorted.
+    /// Returns the names in the order that results from sorting the columns in `moved`.
     pub fn sorted<T: Ord>(&self, moved: &[T]) -> Self {
         let mut order: Vec<usize> = (0..moved.len()).collect();
         order.sort_by(|left, right| moved[*left].cmp(&moved[*right]));
         Names(order.into_iter().map(|column| self.0[column]).collect())
     }
 
-    /// The columns in order of names.
+    /// Returns the column indices, ordered by name.
     pub fn by_name(&self) -> Vec<u8> {
         let mut columns: Vec<u8> = (0..self.0.len() as u8).collect();
         columns.sort_by_key(|column| self.of(*column));
@@ -40,12 +40,12 @@ impl Names {
     }
 }
 
-/// Who sends and receives.
+/// A participant in a sequence diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Party {
     /// A client, with the coordinator of its operations.
     Client(u8),
-    /// Where messages are that nobody waits for: who sent one is forgotten by then.
+    /// The source of delayed requests whose replies no coordinator awaits. The state no longer records their sender.
     UnderWay,
     /// A replica, with the coordinator of its sync.
     Node(char),
@@ -54,54 +54,53 @@ pub enum Party {
 /// How a message is drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// It asks.
+    /// A request.
     Request,
-    /// It answers.
+    /// A reply.
     Answer,
-    /// It answers, and is lost.
+    /// A reply that is lost.
     LostAnswer,
 }
 
-/// Whom a note is about.
+/// The participants that a note spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Over {
-    /// One party.
+pub enum NoteScope {
+    /// One participant.
     One(Party),
-    /// All of them.
+    /// All participants.
     All,
 }
 
-/// What is seen of a step.
+/// An element of a sequence diagram. A step produces any number of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A message that arrives, or is lost.
     Message {
-        /// From whom.
+        /// The sender.
         from: Party,
-        /// To whom.
+        /// The recipient.
         to: Party,
-        /// Which.
+        /// The kind of arrow.
         line: Line,
-        /// In words.
+        /// The label.
         text: String,
     },
-    /// Something that happens to somebody.
-    Note(Over, String),
+    /// A local event, such as a crash or the end of an operation.
+    Note(NoteScope, String),
 }
 
-/// A state for people.
+/// A human-readable description of a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
-    /// What stands above the columns.
+    /// The column headings.
     pub head: Vec<String>,
-    /// One for each node, in order of names, each as long as the head.
+    /// One row per node, ordered by name. Each has as many cells as there are headings.
     pub rows: Vec<Vec<String>>,
-    /// What is on its way, how far the operations are, and what came out.
+    /// The lines below the table: messages in flight, the progress of operations, and the verdict.
     pub below: Vec<String>,
 }
 
-/// Columns as wide as what stands in them, and the lines below. Where a line would be too long, the widest columns are
-/// folded.
+/// Fits each column to its content. If a line would be too long, the widest columns are wrapped.
 impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const BETWEEN: &str = " | ";
@@ -118,7 +117,7 @@ impl Display for Table {
             let cells: Vec<Vec<String>> = line
                 .iter()
                 .zip(&widths)
-                .map(|(cell, width)| folded(cell, *width))
+                .map(|(cell, width)| wrap_words(cell, *width))
                 .collect();
             for at in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
                 let pieces = cells.iter().zip(&widths).map(|(cell, width)| {
@@ -132,8 +131,8 @@ impl Display for Table {
     }
 }
 
-/// Lines of at most so many letters; a word that is longer stands alone.
-pub(crate) fn folded(text: &str, letters: usize) -> Vec<String> {
+/// Wraps text into lines of at most `letters` characters. A longer word gets its own line.
+pub(crate) fn wrap_words(text: &str, letters: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -146,3 +145,7 @@ pub(crate) fn folded(text: &str, letters: usize) -> Vec<String> {
     }
     lines
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::NoteScope as Over;

@@ -1,6 +1,4 @@
-//! Ways through worlds of the workbench: steps as messages between clients and nodes, and notes at them.
-//!
-//! Every protocol has this for nothing.
+//! Converts paths through a workbench world to transcripts and sequence diagrams, for any protocol.
 
 use stateright::Model;
 
@@ -9,10 +7,10 @@ use super::state::Envelope;
 use super::trial::Verdict;
 use super::world::{Action, Bench};
 use super::{Party, Protocol, State};
-use crate::story::walk::Told;
-use crate::worlds::rows::{self, Event, Fusion, Line, Names, Over, Table};
+use crate::story::walk::Replayable;
+use crate::worlds::rows::{self, Event, Fusion, Line, Names, NoteScope, Table};
 
-impl<P: Protocol> Told for Bench<P> {
+impl<P: Protocol> Replayable for Bench<P> {
     type Verdict = Verdict;
 
     fn names(&self) -> Names {
@@ -22,19 +20,22 @@ impl<P: Protocol> Told for Bench<P> {
     fn parties(&self, _: &State<P>) -> Vec<(rows::Party, String)> {
         let clients = (0..).map(rows::Party::Client).zip(self.script.clients());
         let nodes = (0..self.nodes).map(Party::Node);
-        let nodes = nodes.map(|node| (self.drawn(node), name(node)));
+        let nodes = nodes.map(|node| (self.participant(node), name(node)));
         clients.chain(nodes).collect()
     }
 
     fn events(&self, last: &State<P>, action: Action, _: &Names) -> Vec<Event> {
-        let note = |party, text| Event::Note(Over::One(self.drawn(party)), text);
+        let note = |party, text| Event::Note(NoteScope::One(self.participant(party)), text);
         let mut events = match (self.handled(last, action), action) {
             (Some(envelope), _) => {
-                let begins = self.begins(action).map(|begins| begins + ": ").unwrap_or_default();
+                let begins = self
+                    .describe_start(action)
+                    .map(|begins| begins + ": ")
+                    .unwrap_or_default();
                 vec![self.message(&envelope, Line::Answer, &begins)]
             }
             (None, Action::Crash(node) | Action::Remove(node) | Action::Inform(node) | Action::Add(node)) => {
-                vec![note(Party::Node(node), self.happening(action))]
+                vec![note(Party::Node(node), self.describe_fault(action))]
             }
             (None, Action::Begin(..) | Action::Deliver(..)) => Vec::new(),
         };
@@ -43,10 +44,10 @@ impl<P: Protocol> Told for Bench<P> {
         } else {
             Line::Answer
         };
-        let answers = self.answers(last, action);
-        events.extend(answers.iter().map(|answer| self.message(answer, line, "")));
-        let told = self.told(last, action).into_iter();
-        events.extend(told.map(|(op, text)| note(Party::Client(op), text)));
+        let responses = self.responses(last, action);
+        events.extend(responses.iter().map(|response| self.message(response, line, "")));
+        let completed = self.completions(last, action).into_iter();
+        events.extend(completed.map(|(op, text)| note(Party::Client(op), text)));
         events
     }
 
@@ -70,7 +71,7 @@ impl<P: Protocol> Told for Bench<P> {
         }
     }
 
-    /// A step that would lose an answer is none where nothing is answered.
+    /// A step that loses a response is possible only if it sends one.
     fn is_possible(&self, state: &State<P>, step: Action) -> bool {
         let mut actions = Vec::new();
         self.actions(state, &mut actions);
@@ -79,27 +80,33 @@ impl<P: Protocol> Told for Bench<P> {
 }
 
 impl<P: Protocol> Bench<P> {
-    /// Where a party is drawn: an operation at its client.
-    fn drawn(&self, party: Party) -> rows::Party {
+    /// The diagram's participant for a party. An operation is drawn at its client.
+    fn participant(&self, party: Party) -> rows::Party {
         match party {
             Party::Node(node) => rows::Party::Node(self.names().of(node)),
             Party::Client(op) => rows::Party::Client(self.script.deeds[usize::from(op.0)].client),
         }
     }
 
-    /// A message with this before it, and with that line if it goes to a client.
-    fn message(&self, envelope: &Envelope<P::Message>, answer: Line, before: &str) -> Event {
-        let line = if envelope.to.is_node() { Line::Request } else { answer };
+    /// The arrow for a message, whose label starts with `prefix`. It has the style `response_line` if the recipient is
+    /// a client.
+    fn message(&self, envelope: &Envelope<P::Message>, response_line: Line, prefix: &str) -> Event {
+        let line = if envelope.to.is_node() {
+            Line::Request
+        } else {
+            response_line
+        };
         Event::Message {
-            from: self.drawn(envelope.from),
-            to: self.drawn(envelope.to),
+            from: self.participant(envelope.from),
+            to: self.participant(envelope.to),
             line,
-            text: before.to_owned() + &P::show_message(&envelope.message),
+            text: prefix.to_owned() + &P::show_message(&envelope.message),
         }
     }
 
-    /// What is sent to clients in a step, and heard in the same one if at all.
-    pub(super) fn answers(&self, last: &State<P>, action: Action) -> Vec<Envelope<P::Message>> {
+    /// The responses that a step sends to clients, which are received or lost in the same step. There are none without
+    /// fusion.
+    pub(super) fn responses(&self, last: &State<P>, action: Action) -> Vec<Envelope<P::Message>> {
         if self.fusion == Fusion::Apart {
             return Vec::new();
         }

@@ -1,15 +1,15 @@
-//! What the collector asks.
+//! The collector's inquiries, which determine whether a version is dead.
 
 use trellis_spec::block::Inquiry;
 use trellis_spec::register::{Fetch, Read};
 use trellis_spec::row::VersionId;
 use trellis_spec::stamp::Stamp;
 
-use super::state::{Key, OnRow, State, owner};
+use super::state::{Key, RowAttempt, State, owner};
 use super::{BlockWorld, Program};
 
 impl BlockWorld {
-    /// Is this version dead?
+    /// Starts an inquiry about a version, at the upload's row if the version belongs to an upload.
     pub(super) fn inquire(&self, state: &mut State, version: VersionId) {
         state.inquiries += 1;
         let until = state
@@ -24,7 +24,7 @@ impl BlockWorld {
         match self.plan.programs[usize::from(Self::client_of(version))] {
             Program::Upload | Program::Resume | Program::Finish => {
                 let read = Read::new(Self::row_sets(), Fetch::Head);
-                self.on_row(state, at, Key::Upload, OnRow::Read(read));
+                self.run_attempt(state, at, Key::Upload, RowAttempt::Read(read));
             }
             Program::Put | Program::Copy | Program::Delete | Program::Abort | Program::DropBucket | Program::Change => {
                 self.inquire_object(state, until);
@@ -32,11 +32,11 @@ impl BlockWorld {
         }
     }
 
-    /// Is a version dead that the object may have, or may have had?
+    /// Starts an inquiry about the collector's version at the object's row.
     pub(super) fn inquire_object(&self, state: &mut State, until: u64) {
         let at = self.collector();
         let version = state.processes[usize::from(at)].version;
         let inquiry = Inquiry::new(Self::row_sets(), owner(), version, until);
-        self.on_row(state, at, Key::Object, OnRow::Inquiry(inquiry));
+        self.run_attempt(state, at, Key::Object, RowAttempt::Inquiry(inquiry));
     }
 }

@@ -1,8 +1,8 @@
-//! Records in words.
+//! Human-readable descriptions of records.
 
 use std::fmt::Debug;
 
-use trellis_spec::layout::{Footing, View};
+use trellis_spec::layout::{FencingState, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
     Accepted, Audience, Cell, ConditionalOutcome, Content, Purpose, ReadOutcome, Reply, Request, SettleOutcome, Step,
@@ -10,29 +10,29 @@ use trellis_spec::register::{
 };
 use trellis_spec::row::{Body, Row};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::{self, Candidate, Input, Mention, Outcome, Values};
+use trellis_spec::trace::{self, Candidate, Input, Outcome, ValueRef, Values};
 
-/// What a record has in the place of values, in words.
-pub(super) trait Names {
-    /// What stands for a value.
+/// Describes the names that represent values in a record.
+pub(super) trait ValueNames {
+    /// The representation of a value in the record.
     type Name;
-    /// The value, or why there is none.
+    /// Describes the value, or states that it is missing.
     fn name(&self, of: &Self::Name) -> String;
 }
 
-impl Names for Values {
-    type Name = Mention;
+impl ValueNames for Values {
+    type Name = ValueRef;
 
-    fn name(&self, of: &Mention) -> String {
+    fn name(&self, of: &ValueRef) -> String {
         let row = self.get(*of);
         row.map_or("a value that is missing from the record".to_owned(), |row| value(&row))
     }
 }
 
-/// Layouts that somebody stands for.
+/// Describes the candidates in a layout election.
 pub(super) struct Layouts;
 
-impl Names for Layouts {
+impl ValueNames for Layouts {
     type Name = Candidate;
 
     fn name(&self, of: &Candidate) -> String {
@@ -40,10 +40,10 @@ impl Names for Layouts {
     }
 }
 
-/// The words for what names values like this.
-pub(super) struct Words<'a, N>(pub(super) &'a N);
+/// Describes rows, requests, replies and steps, using `N` for the values in them.
+pub(super) struct Describer<'a, N>(pub(super) &'a N);
 
-/// A value in words.
+/// The description of a value.
 struct Named(String);
 
 pub(super) fn node(node: NodeId) -> String {
@@ -66,14 +66,14 @@ pub(super) fn sets(sets: &ReplicaSets) -> String {
     format!("quorums of {}", members.join(", "))
 }
 
-pub(super) fn footing(footing: Footing) -> String {
-    let part = footing.part().map_or("no role".to_owned(), |part| {
+pub(super) fn fencing_state(state: FencingState) -> String {
+    let part = state.part().map_or("no role".to_owned(), |part| {
         format!("a role from layout {} to {}", part.entered.0, part.last.0)
     });
-    format!("{}, {part}", view(footing.view()))
+    format!("{}, {part}", view(state.view()))
 }
 
-/// The table of a row and what can be read of its key.
+/// Describes a row's key, including its table prefix, with non-printable bytes escaped.
 pub(super) fn key(key: &[u8]) -> String {
     let text: String = key
         .iter()
@@ -87,7 +87,7 @@ pub(super) fn cell(of: &Cell<Row>) -> String {
     show_cell(&trace::cell(of, &mut |row| Named(value(row))))
 }
 
-impl<N: Names> Words<'_, N> {
+impl<N: ValueNames> Describer<'_, N> {
     pub(super) fn cell(&self, of: &Cell<N::Name>) -> String {
         show_cell(&trace::cell(of, &mut |mention| self.named(mention)))
     }
@@ -127,15 +127,15 @@ impl<N: Names> Words<'_, N> {
 
     pub(super) fn input(&self, of: &Input<N::Name>) -> String {
         match of {
-            Input::Start(stamp) => format!("begin under {}", self::stamp(*stamp)),
+            Input::Start(stamp) => format!("start under {}", self::stamp(*stamp)),
             Input::Again(stamp) => format!("continue under {}", self::stamp(*stamp)),
             Input::Reply(round, from, reply) => {
                 format!("{} to round {round}: {}", node(*from), self.reply(reply))
             }
-            Input::Patience => "there was ample time".to_owned(),
+            Input::Patience => "straggler timeout".to_owned(),
             Input::View(sets) => {
                 let members: Vec<String> = sets.members().into_iter().map(node).collect();
-                format!("the view rose; replicas: {}", members.join(", "))
+                format!("the view changed; replicas: {}", members.join(", "))
             }
             Input::Deadline => "the deadline passed".to_owned(),
         }
@@ -211,7 +211,7 @@ fn show(held: &Accepted<Named>) -> String {
     let op = &hex(&held.op.0)[..8];
     let base = held
         .base
-        .map_or(String::new(), |base| format!(" judged on {}", stamp(base)));
+        .map_or(String::new(), |base| format!(" based on {}", stamp(base)));
     format!("{content} of operation {op} under {}{base}", stamp(held.ballot))
 }
 
@@ -246,14 +246,15 @@ fn body(body: &Body) -> String {
     }
 }
 
-/// Two things in words that differ: as a whole, and where `within` finds the first difference within them.
+/// Describes two differing values. `within` may add the first element in which they differ. If the descriptions are
+/// equal, the `Debug` output is appended.
 pub(super) fn differing<S: Debug>(
     expected: &S,
     recorded: &S,
-    said: impl Fn(&S) -> String,
+    describe: impl Fn(&S) -> String,
     within: impl Fn(&S, &S) -> Option<(String, String)>,
 ) -> (String, String) {
-    let (one, other) = (said(expected), said(recorded));
+    let (one, other) = (describe(expected), describe(recorded));
     match within(expected, recorded) {
         Some((first, second)) => (format!("{one}; {first}"), format!("{other}; {second}")),
         None if one == other => (format!("{one}: {expected:?}"), format!("{other}: {recorded:?}")),
@@ -261,9 +262,9 @@ pub(super) fn differing<S: Debug>(
     }
 }
 
-/// The same where nothing is within them.
-pub(super) fn each<S: Debug>(said: impl Fn(&S) -> String) -> impl FnOnce(&S, &S) -> (String, String) {
-    |expected, recorded| differing(expected, recorded, said, |_, _| None)
+/// Like [`differing`], for values that have no elements to compare.
+pub(super) fn each<S: Debug>(describe: impl Fn(&S) -> String) -> impl FnOnce(&S, &S) -> (String, String) {
+    |expected, recorded| differing(expected, recorded, describe, |_, _| None)
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

@@ -1,0 +1,129 @@
+//! Discards redundant replies: those whose loss changes no possible future.
+
+use std::sync::Arc;
+
+use trellis_spec::flaw::Flaw;
+use trellis_spec::register::{Audience, Reply, Request, WriteMode};
+
+use super::layouts::can_reply;
+use crate::operations::coordinator::{Call, CallReply, Move};
+use crate::worlds::rows::state::Running;
+use crate::worlds::rows::{AntiEntropy, Collection, Column, DiskLoss, Disks, Slot, State, World};
+
+impl World {
+    /// The reply that a replica would send to an operation now, and whether the replica would change; `None` if it
+    /// would not reply.
+    pub(super) fn current_reply(&self, state: &State, op: usize, column: usize) -> Option<(CallReply, bool)> {
+        let running = state.running(op)?;
+        let at = &state.columns[column];
+        let call = running.call.clone()?;
+        let is_open = matches!(call, Call::Pull(_)) || self.is_open(at) || at.seat.view.is_behind(running.view);
+        if !can_reply(at) || !self.is_recipient(running, column) || !is_open {
+            return None;
+        }
+        let mut after = Column::clone(at);
+        let with_body = running.audience != Audience::All || column == 0;
+        let response = self.serve_call(column, &mut after, running.view, call, with_body);
+        Some((response, after != **at))
+    }
+
+    /// Whether a replica that rejects a request will always reject it. Purges, lost rows, gates and repairs rule this
+    /// out.
+    pub(crate) fn is_monotone(&self) -> bool {
+        let keeps_rows = self.disks == Disks::Immediate && self.disk_loss == DiskLoss::Never;
+        keeps_rows && self.collection == Collection::Off && !self.script.has_gate() && self.entropy == AntiEntropy::Off
+    }
+
+    /// Discards the replies in flight that are redundant:
+    ///
+    /// - A reply that the replica would still send, because the request can be repeated.
+    /// - The rejection of a write that cannot retry, because its outcome is unknown with or without the rejection.
+    /// - A positive reply in a phase that can no longer reach a quorum. Rejections are permanent, so the phase will end
+    ///   with one.
+    pub(super) fn discard_redundant_replies(&self, state: &mut State) {
+        for op in 0..state.ops.len() {
+            let in_flight = |column: &Arc<Column>| matches!(column.slots[op], Slot::Replying(_));
+            if !state.columns.iter().any(in_flight) {
+                continue;
+            }
+            for column in 0..state.columns.len() {
+                if self.is_redundant(state, op, column) {
+                    self.discard_reply(state, op, column);
+                }
+            }
+            if self.cannot_reach_quorum(state, op) {
+                for column in 0..state.columns.len() {
+                    if is_positive(&state.columns[column].slots[op]) {
+                        self.discard_reply(state, op, column);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Discards a reply. If serving the request again would change nothing, the request counts as unserved.
+    fn discard_reply(&self, state: &mut State, op: usize, column: usize) {
+        let changes = self
+            .current_reply(state, op, column)
+            .is_some_and(|(_, changes)| changes);
+        state.column(column).slots[op] = if changes { Slot::Served } else { Slot::Open };
+    }
+
+    fn is_redundant(&self, state: &State, op: usize, column: usize) -> bool {
+        let Slot::Replying(response) = &state.columns[column].slots[op] else {
+            return false;
+        };
+        let writes = |running: &Running| matches!(running.call, Some(Call::Row(_, Request::Write(_))));
+        let is_rejected = matches!(response, CallReply::Row(Reply::Nack { .. }));
+        let learns_nothing = is_rejected && self.mode == WriteMode::Strict && state.running(op).is_some_and(writes);
+        learns_nothing || self.current_reply(state, op, column) == Some((response.clone(), false))
+    }
+
+    /// Whether the current phase of an operation can no longer reach a quorum.
+    fn cannot_reach_quorum(&self, state: &State, op: usize) -> bool {
+        let Some(running) = state.running(op) else { return false };
+        if self.protocol.lacks(Flaw::AnswersKeptAcrossViews) {
+            return false;
+        }
+        let response = |column: usize| match &state.columns[column].slots[op] {
+            slot @ Slot::Replying(_) => Some(slot.clone()),
+            Slot::Open => Some(Slot::Replying(self.current_reply(state, op, column)?.0)),
+            Slot::Served | Slot::Answered(_) => None,
+        };
+        let mut coordinator = running.coordinator.fork();
+        !(0..state.columns.len()).any(|column| match response(column) {
+            Some(slot) if is_positive(&slot) => {
+                let Slot::Replying(response) = slot else { return false };
+                coordinator.on_answer(running.round, World::node(column), response) != Move::Wait
+            }
+            Some(_) | None => false,
+        })
+    }
+
+    /// Whether a read has enough replies in flight to continue, but has not received them. Such a state is redundant,
+    /// because the read could have been served later.
+    pub(super) fn has_read_too_early(&self, state: &State) -> bool {
+        (0..state.ops.len()).any(|op| {
+            let Some(running) = state.running(op) else { return false };
+            let reads = match &running.call {
+                Some(Call::Pull(_) | Call::Scan(_) | Call::Row(_, Request::Read(_))) => true,
+                Some(Call::Row(..)) | None => false,
+            };
+            let mut coordinator = running.coordinator.fork();
+            reads
+                && (0..state.columns.len()).any(|column| match &state.columns[column].slots[op] {
+                    Slot::Replying(response) => {
+                        coordinator.on_answer(running.round, World::node(column), response.clone()) != Move::Wait
+                    }
+                    Slot::Open | Slot::Served | Slot::Answered(_) => false,
+                })
+        })
+    }
+}
+
+fn is_positive(slot: &Slot) -> bool {
+    matches!(
+        slot,
+        Slot::Replying(CallReply::Row(Reply::Accept | Reply::Promise { .. }))
+    )
+}
