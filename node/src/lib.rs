@@ -1,29 +1,12 @@
-//! The Trellis node: the driver around `trellis-spec`, its storage, its links and its command line.
+//! The Trellis node: its startup, its command line, and the public interface of the internal crates in the directories
+//! below this one. `ARCHITECTURE.md` describes those crates.
 
-pub mod admin;
 pub mod cli;
-pub mod cluster;
-pub mod config;
-pub mod env;
-pub mod events;
-pub mod folder;
-pub mod link;
-pub mod membership;
+mod exports;
 pub mod start;
-pub mod storage;
-pub mod store;
-mod tags;
 pub mod testing;
-pub mod trace;
 
-pub(crate) use env::logging::access_log;
-pub use env::text::size;
-pub(crate) use env::{advice, sync};
-pub use membership::joining;
+pub use exports::membership::joining;
+pub use exports::{admin, cluster, config, env, events, folder, link, membership, size, storage, store, trace};
 pub(crate) use start::front;
 pub use start::node;
-
-/// The allocator of the binary, with which the tests are faster than with glibc's.
-#[cfg(test)]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

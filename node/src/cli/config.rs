@@ -7,24 +7,24 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use trellis_admin::Client;
+use trellis_admin::layout::LayoutReport;
+use trellis_cluster::first_layout::Beginning;
+use trellis_cluster::folder::NodeName;
+use trellis_config::{
+    ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts_with, generate_with,
+    parse_listen, partitions, write_cluster_secret,
+};
+use trellis_env::{Env, boxed};
 use trellis_spec::layout::assign::NODES_MAX;
+use trellis_storage::is_locked;
 
 use super::CliResult;
 use super::running::runtime;
 use super::terminal::asking::{CONFIG_VARIABLE, config_file};
 use super::terminal::output::{bytes, counted, note, print, quoted};
-use crate::admin::Client;
-use crate::admin::layout::LayoutReport;
-use crate::config::{
-    ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts_with, generate_with,
-    parse_listen, partitions, write_cluster_secret,
-};
-use crate::env::{Env, boxed};
-use crate::folder::NodeName;
-use crate::start::first_layout::Beginning;
 use crate::start::preflight;
 use crate::start::server::Listeners;
-use crate::storage::is_locked;
 
 /// Where nodes on machines of their own listen.
 const EVERYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -135,7 +135,7 @@ impl Check {
     #[boxed(?Send)]
     async fn run(self) -> CliResult {
         let (env, argument) = (Env::real(), config_file(self.file.as_deref()));
-        let (ConfigFile { node: config, k2v }, file) = ConfigFile::load_optional(argument)?;
+        let (ConfigFile { node: config, k2v, .. }, file) = ConfigFile::load_optional(argument)?;
         let mut fit = preflight::look(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {

@@ -4,13 +4,13 @@ use std::io::{self, BufWriter, Write};
 use std::num::NonZeroUsize;
 
 use clap::Args;
+use trellis_admin::{SearchMatch, SearchRequest, SearchResults};
 use trellis_s3api::query::{Filter, InvalidQuery};
 
 use super::CliResult;
 use super::bucket::path_part;
 use super::terminal::asking::Asking;
 use super::terminal::output::{bytes, moment};
-use crate::admin::{SearchMatch, SearchRequest, SearchResults};
 
 /// Find objects by tags, user metadata, content type, size and modification time.
 ///

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use trellis_admin::{Client, ClientError, NodeStatus, Refused, names};
+
 use super::terminal::output::short;
-use crate::admin::{Client, ClientError, NodeStatus, Refused, names};
 
 /// Names by the ids of the nodes. One that has none of its own is called by its id.
 pub(super) struct Names<'a>(BTreeMap<&'a str, String>);
@@ -73,8 +74,9 @@ fn meant(nodes: &[NodeStatus], called: &str) -> Result<Option<String>, Refused> 
 
 #[cfg(test)]
 mod tests {
+    use trellis_admin::{LinkState, NodeRole};
+
     use super::*;
-    use crate::admin::{LinkState, NodeRole};
 
     fn node(id: &str, role: NodeRole, zone: &str, host: Option<&str>) -> NodeStatus {
         NodeStatus {

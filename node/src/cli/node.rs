@@ -5,6 +5,11 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use trellis_admin::layout::Change;
+use trellis_admin::{ConfirmedDate, ForgetNode, ForgottenNode, NewNode, NoRole, NodeRole, NodeStatus};
+use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
+use trellis_config::membership::is_address;
+use trellis_env::Env;
 
 use super::CliResult;
 use super::layout::stage;
@@ -13,11 +18,6 @@ use super::running::runtime;
 use super::status::state;
 use super::terminal::asking::{Asking, DATA_VARIABLE};
 use super::terminal::output::{bytes, note, print, quoted, short, table};
-use crate::admin::layout::Change;
-use crate::admin::{ConfirmedDate, ForgetNode, ForgottenNode, NewNode, NoRole, NodeRole, NodeStatus};
-use crate::env::Env;
-use crate::folder::{NodeFolder, NodeName, read_name};
-use crate::membership::is_address;
 
 /// Create, list, connect, replace and forget nodes, and confirm the date of a single node.
 #[derive(Debug, Subcommand)]

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use trellis_admin::{Client, ClientError, DiscardVersion};
+use trellis_cluster::folder::NodeFolder;
+use trellis_cluster::{
+    AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, Worker, WorkerReport, WorkerState,
+};
+use trellis_storage::{Losing, give_up};
 
 use super::CliResult;
 use super::terminal::asking::Asking;
 use super::terminal::output::{bytes, quoted, span};
 use super::terminal::progress::{HowFar, POLL, Progress};
-use crate::admin::{Client, ClientError, DiscardVersion};
-use crate::cluster::{
-    AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, Worker, WorkerReport, WorkerState,
-};
-use crate::folder::NodeFolder;
-use crate::storage::{Losing, give_up};
 
 const INCOMPLETE: &str =
     "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use trellis_cluster::folder::read_name;
+use trellis_env::Env;
 
 use super::CliResult;
 use super::terminal::asking::Asking;
 use super::terminal::output::{counted, quoted};
-use crate::env::Env;
-use crate::folder::read_name;
 use crate::start::salvage::{self, Options, Report};
 
 /// Recover the readable data of a stopped single node whose commit log is damaged.

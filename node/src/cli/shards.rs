@@ -1,8 +1,9 @@
 //! Formats shards and moves. Keys are chosen by clients, so they are quoted and their control characters are escaped.
 
+use trellis_store::{BucketMove, MoveStage, ShardMove, ShardReport, ShardSummary};
+
 use super::names::Names;
 use super::terminal::output::{bytes, moment, short, table};
-use crate::store::{BucketMove, MoveStage, ShardMove, ShardReport, ShardSummary};
 
 /// The table of a bucket's shards, followed by its move.
 pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {

@@ -1,12 +1,12 @@
 //! `trellis webhook`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use trellis_cluster::events::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue};
 
 use super::CliResult;
 use super::credentials::key::coded;
 use super::terminal::asking::Asking;
 use super::terminal::output::{counted, moment, table};
-use crate::events::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue};
 
 /// Inspect and drop event notifications that are queued for webhooks.
 ///

@@ -1,12 +1,12 @@
 //! `trellis worker`.
 
 use clap::{Args, Subcommand};
+use trellis_admin::ClientError;
+use trellis_cluster::{PartitionWork, WorkerReport, WorkerState};
 
 use super::CliResult;
 use super::terminal::asking::Asking;
 use super::terminal::output::{bytes, moment, span, table};
-use crate::admin::ClientError;
-use crate::cluster::{PartitionWork, WorkerReport, WorkerState};
 
 /// Inspect the background workers of a node.
 #[derive(Debug, Subcommand)]

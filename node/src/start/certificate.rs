@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
+use trellis_env::secret_file;
 use trellis_s3api::tls::CertificateFiles;
 
 use super::dev::DevError;
-use crate::env::secret_file;
 
 /// The names of this machine, with buckets in front.
 const NAMES: [&str; 5] = ["localhost", "*.localhost", "*.s3.localhost", "127.0.0.1", "::1"];

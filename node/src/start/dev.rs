@@ -8,6 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::select_all;
 use tokio::net::TcpListener;
+use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, check_no_node};
+use trellis_config::membership::Hint;
+use trellis_config::variables::Variables;
+use trellis_config::{ADMIN_PORT, AdminListen, ConfigError, K2V_ENDPOINTS_FILE, credentials, partitions};
+use trellis_env::Env;
+use trellis_env::secret_file::{self, SecretFileError};
+use trellis_link::ClusterSecret;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_s3api::port::Port;
@@ -15,20 +22,13 @@ use trellis_s3api::store::ObjectStore;
 use trellis_s3api::tls::{Certificates, UnusableCertificate};
 use trellis_spec::layout::assign::AssignError;
 use trellis_spec::layout::{Layout, Member, initial};
+use trellis_storage::RowsError;
+use trellis_store::{KeyError, NewKey};
 
 use super::certificate::certificate;
 use super::first_start::{Deferred, FirstStart};
-use crate::config::variables::Variables;
-use crate::config::{ADMIN_PORT, AdminListen, ConfigError, K2V_ENDPOINTS_FILE, credentials, partitions};
-use crate::env::Env;
-use crate::env::secret_file::{self, SecretFileError};
-use crate::folder::{FolderError, NodeFolder, check_may_generate_secret, check_no_node};
 use crate::front::{AdminPort, Ports, bound, url};
-use crate::link::ClusterSecret;
-use crate::membership::Hint;
 use crate::node::{Node, Settings, Setup, StartError, listen};
-use crate::storage::RowsError;
-use crate::store::{KeyError, NewKey};
 
 /// Most nodes of a cluster in one process.
 pub const NODES_MAX: u16 = 32;

@@ -5,17 +5,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use trellis_admin::{bucket_name, check_key_id, check_key_secret};
+use trellis_config::variables::{ACCESS_KEY_ID, BUCKETS, SECRET_ACCESS_KEY, Variables, invalid, items};
+use trellis_config::{Config, ConfigError};
+use trellis_env::{Env, boxed};
 use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::row::Blob;
+use trellis_store::{ClusterStore, Imported, KeyError, NewKey};
 
 use super::operator::make_operator;
-use crate::admin::{bucket_name, check_key_id, check_key_secret};
-use crate::config::variables::{ACCESS_KEY_ID, BUCKETS, SECRET_ACCESS_KEY, Variables, invalid, items};
-use crate::config::{Config, ConfigError};
-use crate::env::{Env, boxed};
-use crate::store::{ClusterStore, Imported, KeyError, NewKey};
 
 const RETRY: Duration = Duration::from_millis(200);
 const RECORD_RETRY: Duration = Duration::from_secs(1);

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use trellis_admin::metrics::Metrics;
+use trellis_admin::{AdminPages, Observer};
+use trellis_env::Env;
 use trellis_s3api::front::{FrontDoor, FrontDoorConfig, Health, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
 use trellis_s3api::tls::Certificates;
-
-use crate::admin::metrics::Metrics;
-use crate::admin::{AdminPages, Observer};
-use crate::env::Env;
-use crate::store::ClusterStore;
+use trellis_store::ClusterStore;
 
 /// With the clock, the health and the metrics of the node.
 pub(crate) fn configure(front: FrontDoorConfig, env: &Env, observer: &Observer, counted: Metrics) -> FrontDoorConfig {

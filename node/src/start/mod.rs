@@ -2,7 +2,6 @@
 
 mod certificate;
 pub mod dev;
-pub(crate) mod first_layout;
 pub(crate) mod first_start;
 pub(crate) mod front;
 pub mod node;

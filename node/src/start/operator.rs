@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use trellis_env::Env;
 use trellis_s3api::bucket::AccessKey;
-
-use crate::env::Env;
-use crate::store::{ClusterStore, KeyError};
+use trellis_store::{ClusterStore, KeyError};
 
 const RETRY: Duration = Duration::from_millis(500);
 const TRIES_MAX: u32 = 1200;

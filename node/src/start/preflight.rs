@@ -5,23 +5,23 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access, stat};
 use rustix::io::Errno;
+use trellis_cluster::events::EventsError;
+use trellis_cluster::first_layout::{Beginning, beginning};
+use trellis_cluster::folder::disk_size::{excess, total_bytes};
+use trellis_cluster::folder::{FolderError, NodeName, check_rows, read_name, rows_of};
+use trellis_config::variables::Variables;
+use trellis_config::{Config, kept_layout, partitions, web};
+use trellis_link::ClusterSecret;
 use trellis_s3api::front::WallTime;
 use trellis_s3api::tls::Certificates;
 use trellis_spec::layout::Layout;
+use trellis_storage::{Looked, OpenError, check_block_folders, check_folder_format, look_at_rows};
+use trellis_store::NewKey;
 
-use super::first_layout::{Beginning, beginning};
 use super::first_start::FirstStart;
 use super::secret_check::check_fingerprint;
 use super::server::ServerError;
-use crate::config::variables::Variables;
-use crate::config::{Config, kept_layout, partitions, web};
-use crate::events::EventsError;
-use crate::folder::disk_size::{excess, total_bytes};
-use crate::folder::{FolderError, NodeName, check_rows, read_name, rows_of};
-use crate::link::ClusterSecret;
 use crate::node::{StartError, check};
-use crate::storage::{Looked, OpenError, check_block_folders, check_folder_format, look_at_rows};
-use crate::store::NewKey;
 
 /// Rows that are read to find out whether they are damaged.
 const ROWS_READ_MAX_BYTES: u64 = 1 << 30;
@@ -178,14 +178,4 @@ fn strangers(config: &Config) -> Option<String> {
         "{file} and {data} have different owners, so a node that runs as the owner of the directory cannot use the \
          file. Run `chown --reference={data} {file}`"
     ))
-}
-
-impl Config {
-    /// The folders whose disks hold what the node stores.
-    fn disks(&self) -> Vec<&Path> {
-        match self.block_folder.as_slice() {
-            [] => vec![&self.data_folder],
-            folders => folders.iter().map(|folder| folder.path.as_path()).collect(),
-        }
-    }
 }

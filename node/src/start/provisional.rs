@@ -10,12 +10,12 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::cluster::Standing;
-use crate::env::Env;
-use crate::env::secret_file::{self, SecretFileError};
-use crate::folder::{FolderError, read_public};
-use crate::link::Mesh;
-use crate::link::mesh::Misdirected;
+use trellis_cluster::Standing;
+use trellis_cluster::folder::{FolderError, read_public};
+use trellis_env::Env;
+use trellis_env::secret_file::{self, SecretFileError};
+use trellis_link::Mesh;
+use trellis_link::mesh::Misdirected;
 
 const FILE: &str = "provisional";
 const EXPECTED: &str = "the time at which this cluster was created; check that the right volume is mounted, and then delete \

@@ -5,12 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-
-use crate::cluster::salvage::{SalvageError, Salvaged, salvage};
-use crate::env::Env;
-use crate::env::ownership::create_folders;
-use crate::folder::{FolderError, NodeFolder};
-use crate::storage::salvage::Remains;
+use trellis_cluster::folder::{FolderError, NodeFolder};
+use trellis_cluster::salvage::{SalvageError, Salvaged, salvage};
+use trellis_env::Env;
+use trellis_env::ownership::create_folders;
+use trellis_storage::salvage::Remains;
 
 /// Directories beside `rows`: the copy of the index, the new store until it is complete, and the prefix of the damaged store.
 const SCRATCH: &str = "rows.scratch";

@@ -8,13 +8,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use trellis_cluster::folder::FolderError;
+use trellis_config::variables::{ACCEPT_SECRET, Variables};
+use trellis_env::{Env, secret_file};
+use trellis_link::ClusterSecret;
 use trellis_s3api::object::{hex, unhex};
-
-use crate::config::variables::{ACCEPT_SECRET, Variables};
-use crate::env::{Env, secret_file};
-use crate::folder::FolderError;
-use crate::link::ClusterSecret;
-use crate::store::{ClusterStore, SecretEvidence};
+use trellis_store::{ClusterStore, SecretEvidence};
 
 const FILE: &str = "secret-fingerprint";
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use tokio::net::TcpListener;
+use trellis_admin::metrics::MetricsPort;
+use trellis_cluster::first_layout::Beginning;
+use trellis_cluster::folder::NodeFolder;
+use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
+use trellis_env::{Boxed, Env};
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
 
-use super::first_layout::Beginning;
 use super::first_start::FirstStart;
 use super::preflight;
-use crate::admin::metrics::MetricsPort;
-use crate::config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
-use crate::env::{Boxed, Env};
-use crate::folder::NodeFolder;
 use crate::front::{AdminPort, Ports};
 use crate::node::{Node, Setup, StartError, listen};
 

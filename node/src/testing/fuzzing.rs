@@ -7,8 +7,6 @@
 //! Values that nobody chose can be made as well, of any type ([`Choices`]), and held against the same laws.
 
 mod choices;
-#[cfg(test)]
-pub(crate) mod strategies;
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -17,37 +15,30 @@ use bytes::{Buf, Bytes};
 use clap::Parser;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
+use trellis_cluster::gossip::{Question, Response};
+use trellis_cluster::peers::logs::{self, Greeting};
+use trellis_cluster::peers::standing::Greeted;
+use trellis_cluster::{Dates, decode, encode};
+use trellis_config::Config;
+use trellis_config::membership::{Asked, Told};
+use trellis_link::Lane;
+use trellis_link::frame::{Batch, Frame, HEADER_BYTES, Header};
+use trellis_link::handshake::{decode_claims, decode_lane, encode_claims};
+use trellis_link::tls::{decode_key, encode_key};
 use trellis_spec::peer::{Answer, Envelope};
-
-use crate::cli::Cli;
-use crate::cluster::anti_entropy::scrub_log::ScrubLog;
-use crate::cluster::gossip::{Question, Response};
-use crate::cluster::peers::logs::{self, Greeting};
-use crate::cluster::peers::standing::Greeted;
-use crate::cluster::{Dates, decode, encode};
-use crate::config::Config;
-use crate::folder::NodeName;
-use crate::link::frame::{Batch, Frame, HEADER_BYTES, Header};
-use crate::link::handshake::{decode_claims, decode_lane, encode_claims};
-use crate::link::tls::{decode_key, encode_key};
-use crate::link::{Lane, PeerId};
-use crate::membership::{Asked, Told};
-use crate::storage::blocks::packing::Form;
-use crate::storage::disks::claim::{Marker, Record};
-use crate::storage::log::format::{
+use trellis_storage::blocks::packing::Form;
+use trellis_storage::disks::claim::{Marker, Record};
+use trellis_storage::log::format::{
     GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader, decode_payload, encode_batch,
 };
-use crate::storage::{BLOCK_MAX_BYTES, Change};
+use trellis_storage::{BLOCK_MAX_BYTES, Change};
+
+use crate::cli::Cli;
 
 pub use choices::Choices;
-
-impl Choices {
-    /// A node.
-    pub fn node_name(&mut self) -> NodeName {
-        let (key, disk) = self.any();
-        NodeName { key: PeerId(key), disk }
-    }
-}
+pub use trellis_cluster::is_kept;
+pub use trellis_env::choices::is_kept_as_json;
 
 /// Bytes as they come off a connection: one frame behind the other. The first byte chooses the lane.
 pub fn frames(data: &[u8]) {
@@ -108,17 +99,6 @@ pub fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u
     }
 }
 
-/// Written, it is read as the same value, which is written as the same bytes. What ends early is not taken for a whole;
-/// `cut` says where, whatever number it is.
-pub fn is_kept<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, cut: usize) {
-    let bytes = encode(value);
-    let read = decode::<T>(&bytes).expect("what was just written is read");
-    assert_eq!(read, *value);
-    assert_eq!(encode(&read), bytes);
-    let torn = decode::<T>(&bytes[..cut % bytes.len()]);
-    assert!(torn.is_err(), "read from the beginning alone: {torn:?}");
-}
-
 /// A piece of a commit log: the header of a segment, of a group, and a payload. The first byte is the number of batches.
 pub fn log(data: &[u8]) {
     if let Ok(header) = SegmentHeader::decode(data) {
@@ -164,15 +144,6 @@ pub fn comes_back_as_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(d
     let value = serde_json::from_slice::<T>(data).ok()?;
     is_kept_as_json(&value, data.len());
     Some(value)
-}
-
-/// The same of a value that is written as a JSON object or list.
-pub fn is_kept_as_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, cut: usize) {
-    let json = serde_json::to_string(value).expect("it has only texts as keys");
-    let read = serde_json::from_str::<T>(&json).unwrap_or_else(|error| panic!("{error}: {json}"));
-    assert_eq!(read, *value);
-    let torn = serde_json::from_slice::<T>(&json.as_bytes()[..cut % json.len()]);
-    assert!(torn.is_err(), "read from the beginning alone: {torn:?}");
 }
 
 /// A configuration file.

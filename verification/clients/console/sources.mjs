@@ -12,7 +12,7 @@ const HERE = dirname(fileURLToPath(import.meta.url));
 export function checkSources(clients) {
   const files = join(HERE, "files");
   rmSync(files, { recursive: true, force: true });
-  cpSync(join(clients, "../../node/src/admin/console/files"), files, { recursive: true });
+  cpSync(join(clients, "../../node/admin/src/console/files"), files, { recursive: true });
   cpSync(join(clients, "console/types"), join(files, "vendor"), { recursive: true });
   for (const name of ["tsconfig.json", "biome.json"]) cpSync(join(clients, "console", name), join(HERE, name));
   for (const command of [

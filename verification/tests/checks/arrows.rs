@@ -28,40 +28,143 @@ struct Arrow {
     from: &'static str,
     /// The crates of the workspace it may depend on.
     own: &'static [&'static str],
+    /// Further crates of the workspace that only its tests may depend on.
+    for_tests: &'static [&'static str],
     /// When named: all others it may be built from.
     only: Option<&'static [&'static str]>,
     /// What it must not even test with.
     never: &'static [&'static str],
 }
 
-const ARROWS: [Arrow; 5] = [
+const ARROWS: [Arrow; 13] = [
     Arrow {
         from: "trellis-spec",
         own: &[],
+        for_tests: &[],
         only: Some(&["serde", "blake2"]),
         never: &["tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
     },
     Arrow {
         from: "trellis-model",
         own: &["trellis-spec"],
+        for_tests: &[],
         only: None,
         never: &["tokio", "sled", "hyper", "rustls"],
     },
     Arrow {
         from: "trellis-s3api",
         own: &[],
+        for_tests: &[],
         only: None,
         never: &["sled", "stateright"],
     },
     Arrow {
+        from: "trellis-env",
+        own: &["trellis-spec"],
+        for_tests: &[],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-storage",
+        own: &["trellis-spec", "trellis-env"],
+        for_tests: &["trellis-strategies"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-link",
+        own: &["trellis-spec", "trellis-env"],
+        for_tests: &["trellis-strategies"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-cluster",
+        own: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+        ],
+        for_tests: &["trellis-strategies"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-store",
+        own: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+        ],
+        for_tests: &["trellis-strategies", "trellis-admin"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-config",
+        own: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+            "trellis-store",
+        ],
+        for_tests: &["trellis-strategies"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-admin",
+        own: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+            "trellis-store",
+            "trellis-config",
+        ],
+        for_tests: &["trellis-strategies"],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
+        from: "trellis-strategies",
+        own: &["trellis-env"],
+        for_tests: &[],
+        only: None,
+        never: &["stateright"],
+    },
+    Arrow {
         from: "trellis-node",
-        own: &["trellis-spec", "trellis-s3api"],
+        own: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+            "trellis-store",
+            "trellis-config",
+            "trellis-admin",
+        ],
+        for_tests: &[],
         only: None,
         never: &["stateright"],
     },
     Arrow {
         from: "trellis-verification",
         own: &["trellis-spec", "trellis-model", "trellis-s3api", "trellis-node"],
+        for_tests: &["trellis-env", "trellis-link", "trellis-strategies"],
         only: None,
         never: &[],
     },
@@ -76,8 +179,9 @@ fn wrong_arrows(package: &Package) -> Vec<String> {
         let name = dependency.name.as_str();
         let is_own = name.starts_with("trellis-");
         let is_beyond = arrow.only.is_some_and(|only| !only.contains(&name));
+        let is_for_tests = dependency.kind.as_deref() == Some("dev") && arrow.for_tests.contains(&name);
         arrow.never.contains(&name)
-            || (is_own && !arrow.own.contains(&name))
+            || (is_own && !arrow.own.contains(&name) && !is_for_tests)
             || (!is_own && is_beyond && dependency.kind.as_deref() != Some("dev"))
     };
     let wrong = package.dependencies.iter().filter(is_wrong);
@@ -149,6 +253,9 @@ fn wrong_arrows_are_found() {
     assert!(refused("trellis-node", "stateright", Some("dev")));
     assert!(refused("trellis-node", "trellis-verification", Some("dev")));
     assert!(!refused("trellis-node", "trellis-s3api", None));
+    assert!(refused("trellis-link", "trellis-storage", None));
+    assert!(refused("trellis-store", "trellis-admin", None));
+    assert!(!refused("trellis-store", "trellis-admin", Some("dev")));
     assert!(refused("trellis-extra", "serde", None));
     assert_eq!(
         missing_promises("#![no_std]\n// #![forbid(unsafe_code)]\n#![deny(missing_docs)]").len(),

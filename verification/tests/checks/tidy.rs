@@ -17,9 +17,9 @@ const LONG_FILES: [(&str, &str); 2] = [
 /// Types with a field that is not written, each with the reason. Encodings are held to values that a reader makes up
 /// (`node/src/testing/fuzzing/choices.rs`), and it would not miss such a field.
 const UNWRITTEN: [(&str, &str); 4] = [
-    ("node/src/admin/refusal.rs", "the answer itself has the status"),
+    ("node/admin/src/refusal.rs", "the answer itself has the status"),
     (
-        "node/src/cluster/common/limits.rs",
+        "node/cluster/src/common/limits.rs",
         "the size of parts is in no configuration",
     ),
     (
@@ -56,6 +56,7 @@ fn untidy(path: &str, text: &str, root: &Path) -> Vec<String> {
             found.extend(containing(text, &[SKIPPED_FIELD]));
         }
         found.extend(glob_imports(path, text));
+        found.extend(ignored_tests(path, text));
     }
     found.extend(containing(text, &MACHINE_PATHS));
     if path.ends_with(".md") {
@@ -81,6 +82,18 @@ fn too_long(path: &str, text: &str) -> Option<String> {
         (false, Some(_)) => Some("has become short and needs no excuse any more".to_owned()),
         (true, Some(_)) | (false, None) => None,
     }
+}
+
+/// These libraries are not compiled for tests, so a test in them would silently never run.
+fn ignored_tests(path: &str, text: &str) -> Option<String> {
+    let is_in_library = ["node/cluster/src/", "node/store/src/"]
+        .iter()
+        .any(|library| path.starts_with(library));
+    let has_tests = ["#[test]", "#[tokio::test", "#[cfg(test)]"]
+        .iter()
+        .any(|marker| text.contains(marker));
+    (is_in_library && has_tests)
+        .then(|| "has tests that never run; move them to the crate's `tests` directory".to_owned())
 }
 
 /// Names arrive one by one, but for a test that looks at its own module or needs a prelude.

@@ -1,14 +1,5 @@
 //! Around the node: a clock that stands still, nothing left to chance, and threads in place of tasks.
 
-#[path = "../../../node/src/env/ownership.rs"]
-pub(crate) mod ownership;
-
-pub(crate) mod seeded {
-    //! Nothing is left out.
-
-    pub(crate) type NodeRules = trellis_spec::flaw::Sound;
-}
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -33,10 +33,15 @@ mod env;
 mod link;
 mod storage;
 mod sync;
-#[path = "../../../node/src/tags.rs"]
-mod tags;
-mod testing;
 mod trace;
+
+// The included files import from the roots of their own crates, and from each other's crates. All of those paths lead here.
+extern crate self as trellis_cluster;
+extern crate self as trellis_storage;
+use cluster::{Coordinator, Redundancy, assess_redundancy, changes, wire};
+use link::{Lane, LinkError, Message, connection, frame, limits};
+use storage::{Batch, CORRUPT_VALUE, Change, Position, Room, Rows, RowsError};
+use storage::{direct, dirty, fault, files, folder, index, log, progress, rows};
 
 /// In words: the node does more on a thread than loom expects.
 const STACK_SIZE: usize = 1 << 16;

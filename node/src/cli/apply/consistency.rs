@@ -1,11 +1,11 @@
 //! Plans the read modes and the content addressing of a bucket.
 
+use trellis_admin::BucketSummary;
 use trellis_s3api::settings::SettingsChange;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing};
 
 use super::file::WantedBucket;
 use super::inputs::DeclaredDocuments;
-use crate::admin::BucketSummary;
 
 /// The content addressing that the bucket has after the run, or the reason why the file conflicts with it.
 pub(super) fn content_addressing(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use trellis_admin::{BucketDocuments, Documents, bucket_name};
 use trellis_s3api::bucket::{AccessKey, BucketId, BucketInfo};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_s3api::object::Timestamp;
@@ -13,7 +14,6 @@ use trellis_s3api::settings::{Settings, SettingsChange};
 use super::file::{Wanted, WantedBucket};
 use super::inputs::DeclaredDocuments;
 use super::plan::Present;
-use crate::admin::{BucketDocuments, Documents, bucket_name};
 
 pub(super) struct DocumentPlan {
     /// `None` if the documents are already as declared.

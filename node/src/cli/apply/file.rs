@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Deserializer, de};
+use trellis_admin::RetentionMode;
+use trellis_config::Redundancy;
+use trellis_env::size::parse_bytes;
+use trellis_env::text;
 use trellis_s3api::settings::consistency::ReadMode;
 
 use super::literals;
-use crate::admin::RetentionMode;
 use crate::cli::bucket::consistency;
-use crate::config::Redundancy;
-use crate::env::text;
-use crate::size::parse_bytes;
 
 /// How a cluster is to be. What is not said stays as it is.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
+use trellis_admin::{bucket_name, check_key_id, check_key_secret};
+use trellis_env::{secret_file, text};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::document::{Document, Kind};
+use trellis_store::NewKey;
 
 use super::file::{DocumentSource, Wanted, WantedBucket, WantedKey};
-use crate::admin::{bucket_name, check_key_id, check_key_secret};
-use crate::env::{secret_file, text};
-use crate::store::NewKey;
 
 /// The declared documents of a bucket. `None` removes one.
 pub(super) type DeclaredDocuments = BTreeMap<Kind, Option<Document>>;

@@ -1,9 +1,10 @@
 //! Plans the changes to an access key.
 
+use trellis_admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
+use trellis_store::{KeySummary, NewKey};
+
 use super::file::WantedKey;
 use super::plan::{Edit, NoPlan, Present, rejected};
-use crate::admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
-use crate::store::{KeySummary, NewKey};
 
 /// `credentials` are the declared ID and secret, if there are any.
 pub(super) fn plan(wanted: &WantedKey, credentials: Option<&NewKey>, present: &Present) -> Result<Vec<Edit>, NoPlan> {

@@ -22,13 +22,13 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::fs::{Access, access};
 use serde_json::{Value, json};
+use trellis_admin::layout::{self, Applied, Change, Preview, StagedReport};
+use trellis_admin::{Client, ClientError, ImportCheck, ImportedSecret, KeySecret, NewImportedKey};
 
 use super::CliResult;
 use super::bucket::versioning::{set_lock, set_versioning};
 use super::terminal::asking::Asking;
 use super::terminal::output::{Exit, quoted, say};
-use crate::admin::layout::{self, Applied, Change, Preview, StagedReport};
-use crate::admin::{Client, ClientError, ImportCheck, ImportedSecret, KeySecret, NewImportedKey};
 use file::Wanted;
 use inputs::Inputs;
 use plan::{Edit, Present, plan};

@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use trellis_admin::layout::{Change, LayoutReport, Role};
+use trellis_admin::{
+    BucketDocuments, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias, NewBucket,
+    NewKeyName, NewKeyRights, NewRight, RightSummary, blocked, bucket_name, called, matching,
+};
 use trellis_s3api::bucket::{EVERYONE, Secret};
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing};
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
+use trellis_store::{KeySummary, RightChange};
 
 use super::file::{Wanted, WantedBucket, WantedNode};
 use super::inputs::Inputs;
 use super::versioning::{self, VersioningEdit};
 use super::{consistency, documents, keys};
-use crate::admin::layout::{Change, LayoutReport, Role};
-use crate::admin::{
-    BucketDocuments, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias, NewBucket,
-    NewKeyName, NewKeyRights, NewRight, RightSummary, blocked, bucket_name, called, matching,
-};
 use crate::cli::bucket::consistency::summary;
 use crate::cli::bucket::create::content_addressing;
 use crate::cli::bucket::quota::shown;
 use crate::cli::bucket::versioning::retention;
-use crate::store::{KeySummary, RightChange};
 
 /// How a cluster is.
 #[derive(Debug, Clone)]
@@ -449,7 +449,7 @@ impl fmt::Display for Edit {
                 zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;
                 match role {
                     Some(Role::Storage { capacity_bytes }) => {
-                        write!(f, ", capacity {}", crate::size::written(*capacity_bytes))?;
+                        write!(f, ", capacity {}", trellis_env::size::written(*capacity_bytes))?;
                     }
                     Some(Role::Gateway) => write!(f, ", gateway")?,
                     Some(Role::Absent { .. }) | None => {}

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use trellis_admin::layout::{Change, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport};
+use trellis_admin::{BucketSummary, RightSummary, VersioningStatus};
+use trellis_config::Redundancy;
 use trellis_s3api::settings::exposure::PublicThrough;
+use trellis_store::{KeySummary, RightChange};
 
 use super::file::Wanted;
 use super::inputs::Inputs;
 use super::plan::{Edit, NoPlan, Present};
 use super::versioning::VersioningEdit;
-use crate::admin::layout::{Change, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport};
-use crate::admin::{BucketSummary, RightSummary, VersioningStatus};
-use crate::config::Redundancy;
-use crate::store::{KeySummary, RightChange};
 
 const FILE: &str = r#"
 [[key]]

@@ -1,7 +1,8 @@
 //! Plans the changes to the versioning and Object Lock of a bucket.
 
+use trellis_admin::{BucketVersioning, DefaultRetention, ObjectLock, VersioningStatus};
+
 use super::file::{WantedBucket, WantedRetention};
-use crate::admin::{BucketVersioning, DefaultRetention, ObjectLock, VersioningStatus};
 
 /// One request that changes versioning or Object Lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Warns about the policies that buckets will have once a file is applied.
 
+use trellis_admin::{BucketDocuments, BucketReport, Client};
 use trellis_s3api::front::document::Kind;
 use trellis_s3api::settings::access::policy_warnings;
 use trellis_s3api::settings::versioning::Versioning;
@@ -9,7 +10,6 @@ use super::documents::bucket_with;
 use super::file::Wanted;
 use super::inputs::Inputs;
 use super::plan::Present;
-use crate::admin::{BucketDocuments, BucketReport, Client};
 use crate::cli::CliResult;
 use crate::cli::bucket::warn_about_policy;
 

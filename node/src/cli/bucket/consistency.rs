@@ -2,10 +2,10 @@
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use trellis_admin::BucketSummary;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing, MAX_STALE_MAX_S, OFFLINE_MAX_S, ReadMode};
 
 use super::path_part;
-use crate::admin::BucketSummary;
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::{Asking, seconds};
 

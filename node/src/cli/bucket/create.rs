@@ -1,10 +1,10 @@
 //! `trellis bucket create`.
 
 use clap::Args;
+use trellis_admin::{BucketSummary, NewBucket, ObjectLock, VersioningStatus};
 use trellis_s3api::settings::consistency::ContentAddressing;
 
 use super::{owner, versioning};
-use crate::admin::{BucketSummary, NewBucket, ObjectLock, VersioningStatus};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use serde_json::json;
+use trellis_admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable};
 
 use super::path_part;
-use crate::admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::confirm::confirmed;

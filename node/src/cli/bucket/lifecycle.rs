@@ -2,9 +2,9 @@
 
 use clap::Args;
 use serde_json::json;
+use trellis_admin::{BucketDocuments, ConfirmLifecycle};
 
 use super::path_part;
-use crate::admin::{BucketDocuments, ConfirmLifecycle};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::confirm::confirmed;

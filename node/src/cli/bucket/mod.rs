@@ -13,15 +13,15 @@ pub(super) mod versioning;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
+use trellis_admin::{BucketDetails, BucketReport, BucketSummary, NewAlias, NewRight, NodeStatus, RightSummary};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
+use trellis_store::{RightChange, ShardReport};
 
 use super::names::Names;
 use super::terminal::asking::Asking;
 use super::terminal::output::{moment, note, table};
 use super::{CliResult, shards};
-use crate::admin::{BucketDetails, BucketReport, BucketSummary, NewAlias, NewRight, NodeStatus, RightSummary};
-use crate::store::{RightChange, ShardReport};
 
 /// Manage buckets, their permissions, versions and shards.
 #[derive(Debug, Subcommand)]

@@ -1,13 +1,13 @@
 //! `trellis bucket quota`.
 
 use clap::Args;
+use trellis_admin::BucketSummary;
+use trellis_env::size::{parse_bytes, written};
 use trellis_s3api::settings::quota::Quota as Limits;
 
 use super::path_part;
-use crate::admin::BucketSummary;
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
-use crate::size::{parse_bytes, written};
 
 /// Show or set the quota of a bucket. Parts of open multipart uploads count against it.
 ///

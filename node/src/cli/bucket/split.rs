@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use trellis_admin::{Client, ClientError, MergeShards, NodeStatus, SplitShard};
+use trellis_store::{MoveStage, ShardMove, ShardReport};
 
 use super::path_part;
-use crate::admin::{Client, ClientError, MergeShards, NodeStatus, SplitShard};
 use crate::cli::names::Names;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::output::note;
 use crate::cli::terminal::progress::{HowFar, POLL, Progress};
 use crate::cli::{CliResult, shards};
-use crate::store::{MoveStage, ShardMove, ShardReport};
 
 /// To find the middle of a shard, a replica reads all of the shard's metadata.
 const START_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -167,9 +167,10 @@ fn show_progress(progress: &mut Progress, moving: &ShardMove) {
 
 #[cfg(test)]
 mod tests {
+    use trellis_store::ShardSummary;
+
     use super::*;
     use crate::cli::shards::tests::splitting;
-    use crate::store::ShardSummary;
 
     #[test]
     fn split_has_finished_only_if_its_shard_exists() {

@@ -1,6 +1,7 @@
 //! How it is shown what a bucket holds.
 
-use crate::admin::BucketSummary;
+use trellis_admin::BucketSummary;
+
 use crate::cli::terminal::output::bytes;
 
 /// What no replica could tell.

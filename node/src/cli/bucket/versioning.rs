@@ -1,11 +1,11 @@
 //! `trellis bucket versioning` and `trellis bucket lock`.
 
 use clap::{ArgGroup, Args, ValueEnum};
-
-use super::{path_part, warn_about_policy};
-use crate::admin::{
+use trellis_admin::{
     Client, ClientError, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
+
+use super::{path_part, warn_about_policy};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::confirm::confirmed;

@@ -6,14 +6,14 @@ use std::io::{IsTerminal, stdin};
 use clap::{Args, Subcommand};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
+use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
+use trellis_env::size::{parse_bytes, written};
 use trellis_s3api::bucket::Rate;
+use trellis_store::KeySummary;
 
-use crate::admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::{Asking, seconds};
 use crate::cli::terminal::output::{moment, note, table};
-use crate::size::{parse_bytes, written};
-use crate::store::KeySummary;
 
 /// Manage access keys.
 #[derive(Debug, Subcommand)]

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use trellis_admin::NewSecret;
+use trellis_store::SecretSummary;
 
 use super::key::coded;
-use crate::admin::NewSecret;
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::output::{moment, note, table};
-use crate::store::SecretSummary;
 
 /// Manage the keys for server-side encryption: the default key (SSE-S3) and named keys (SSE-KMS).
 #[derive(Debug, Subcommand)]

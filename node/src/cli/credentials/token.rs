@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use trellis_admin::{NewToken, Scope, TokenSecret, TokenSummary};
 
-use crate::admin::{NewToken, Scope, TokenSecret, TokenSummary};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::output::{moment, table};

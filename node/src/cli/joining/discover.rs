@@ -6,20 +6,20 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use trellis_cluster::folder::{NodeFolder, disk_size};
+use trellis_config::membership::discovery::{Discovery, Offer, Plan};
+use trellis_config::membership::is_address;
+use trellis_config::{InitialLayout, Redundancy, SECRET_VARIABLE, kept_layout, parse_listen, partitions};
+use trellis_env::Env;
+use trellis_env::logging::{DEFAULT_FILTER, LogFormat};
+use trellis_env::size::parse_bytes;
+use trellis_link::ClusterSecret;
 
 use super::with_port;
 use crate::cli::CliResult;
 use crate::cli::running::{LogOptions, Signals, runtime};
 use crate::cli::terminal::output::say;
-use crate::config::{InitialLayout, Redundancy, SECRET_VARIABLE, kept_layout, parse_listen, partitions};
-use crate::env::Env;
-use crate::env::logging::{DEFAULT_FILTER, LogFormat};
-use crate::folder::{NodeFolder, disk_size};
-use crate::link::ClusterSecret;
-use crate::membership::discovery::{Discovery, Offer, Plan};
-use crate::membership::is_address;
 use crate::node::listen;
-use crate::size::parse_bytes;
 
 type Failure = Box<dyn Error + Send + Sync>;
 

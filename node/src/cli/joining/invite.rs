@@ -1,8 +1,8 @@
 //! `trellis invite`.
 
 use clap::Args;
+use trellis_admin::{NewInvitation, Printed};
 
-use crate::admin::{NewInvitation, Printed};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 

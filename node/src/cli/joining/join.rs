@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use trellis_admin::{NewNode, Status};
+use trellis_cluster::folder::NodeName;
+use trellis_config::ConfigError;
+use trellis_config::membership::joining::{Asked, Invitation, Told, begin_node_with, node_of};
+use trellis_config::variables::{JOIN, Variables, invalid};
+use trellis_env::Env;
+use trellis_link::joining::ask;
 
 use super::proposal::{Proposal, is_connected};
 use super::{Machine, options, until, unwell};
-use crate::admin::{NewNode, Status};
 use crate::cli::CliResult;
 use crate::cli::running::runtime;
 use crate::cli::terminal::asking::exit_with_usage_error;
 use crate::cli::terminal::output::{counted, say, short};
-use crate::config::ConfigError;
-use crate::config::variables::{JOIN, Variables, invalid};
-use crate::env::Env;
-use crate::folder::NodeName;
-use crate::joining::{Asked, Invitation, Told, begin_node_with, node_of};
-use crate::link::joining::ask;
 use crate::start::first_start::FirstStart;
 
 /// How long the inviting node may take to respond.

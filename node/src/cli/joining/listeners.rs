@@ -3,10 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::Args;
-
-use crate::config::variables::{Variables, invalid};
-use crate::config::{AdminListen, ConfigError, parse_admin_listen, parse_listen};
-use crate::joining::OtherListeners;
+use trellis_config::membership::joining::OtherListeners;
+use trellis_config::variables::{Variables, invalid};
+use trellis_config::{AdminListen, ConfigError, parse_admin_listen, parse_listen};
 
 const DEFAULT_S3: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 3900);
 const DEFAULT_LINKS: (Ipv4Addr, u16) = (Ipv4Addr::UNSPECIFIED, 3901);

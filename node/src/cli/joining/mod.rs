@@ -14,19 +14,19 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Runtime;
+use trellis_admin::{Client, HealthState, Status};
+use trellis_cluster::folder::disk_size;
+use trellis_config::ConfigFile;
+use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, node_of};
+use trellis_config::variables::{DATA_DIR, Variables, invalid};
+use trellis_env::Env;
+use trellis_env::size::parse_bytes;
 
 use super::CliResult;
 use super::running::reload::Reloads;
 use super::running::{LogOptions, Signals};
 use super::terminal::asking::{CONFIG_OF_ROOT, default_data};
 use super::terminal::output::{quoted, say, say_error};
-use crate::admin::{Client, HealthState, Status};
-use crate::config::ConfigFile;
-use crate::config::variables::{DATA_DIR, Variables, invalid};
-use crate::env::Env;
-use crate::folder::disk_size;
-use crate::joining::{Installation, Newcomer, SetupOptions, node_of};
-use crate::size::parse_bytes;
 use crate::start::server;
 use listeners::ListenOptions;
 
@@ -150,7 +150,7 @@ impl Machine {
                 done
             });
         }
-        let ConfigFile { node: config, k2v } = ConfigFile::load(&place.config)?;
+        let ConfigFile { node: config, k2v, .. } = ConfigFile::load(&place.config)?;
         // By default, the log must not bury the output of the command.
         let has_filter = Variables::of_process().is_set("TRELLIS_LOG_FILTER");
         let filter = if has_filter { &config.log.filter } else { "warn" };

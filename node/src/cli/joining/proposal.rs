@@ -4,16 +4,17 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use trellis_admin::layout::{Applied, Apply, Change, Preview, Role, StagedReport};
+use trellis_admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status, called};
+use trellis_config::membership::joining::Newcomer;
+use trellis_env::{Env, boxed};
+
 use super::POLL;
-use crate::admin::layout::{Applied, Apply, Change, Preview, Role, StagedReport};
-use crate::admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status, called};
 use crate::cli::CliResult;
 use crate::cli::layout::show;
 use crate::cli::names::Names;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{bytes, counted, quoted, say, short};
-use crate::env::{Env, boxed};
-use crate::joining::Newcomer;
 
 /// The replication factor that a new cluster gets once it has this many nodes.
 const REPLICAS: usize = 3;

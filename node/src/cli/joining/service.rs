@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use trellis_admin::Client;
+use trellis_config::membership::joining::Installation;
+
 use super::{DATA_OF_ROOT, POLL};
-use crate::admin::Client;
 use crate::cli::terminal::asking::CONFIG_OF_ROOT;
-use crate::joining::Installation;
 
 /// As deploy/trellis.service is called where it is installed.
 const SERVICE: &str = "trellis.service";

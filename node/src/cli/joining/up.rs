@@ -1,16 +1,16 @@
 //! `trellis up`.
 
 use clap::Args;
+use trellis_admin::{NewInvitation, Printed, Status};
+use trellis_cluster::folder::has_run;
+use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, begin_cluster_with, own_address};
+use trellis_config::partitions;
+use trellis_env::Env;
 
 use super::{Machine, options, until, unwell};
-use crate::admin::{NewInvitation, Printed, Status};
 use crate::cli::CliResult;
 use crate::cli::running::runtime;
 use crate::cli::terminal::output::say;
-use crate::config::partitions;
-use crate::env::Env;
-use crate::folder::has_run;
-use crate::joining::{CREDENTIALS_FILE, Installation, begin_cluster_with, own_address};
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
 

@@ -1,6 +1,7 @@
 //! What it means for a layout that nodes are away.
 
-use crate::admin::layout::{LayoutReport, LayoutState, Role, RoleReport, Stuck};
+use trellis_admin::layout::{LayoutReport, LayoutState, Role, RoleReport, Stuck};
+
 use crate::cli::terminal::output::{counted, short};
 
 /// What holds everything up that is to move, and the ways out.

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use crate::admin::layout::{NewRole, PreviewNode, Role, StagedReport};
-use crate::admin::{Client, Status};
+use trellis_admin::layout::{NewRole, PreviewNode, Role, StagedReport};
+use trellis_admin::{Client, Status};
+use trellis_cluster::folder::disk_size::{excess, total_bytes};
+
 use crate::cli::terminal::output::{note, short};
-use crate::folder::disk_size::{excess, total_bytes};
 
 /// A node and what it is to offer.
 type Offer<'a> = (&'a str, u64);

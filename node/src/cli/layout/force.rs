@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use clap::Args;
+use trellis_admin::layout::{self, BucketLoss, Fate, ForceReport, ForcedReport};
 
 use super::show;
-use crate::admin::layout::{self, BucketLoss, Fate, ForceReport, ForcedReport};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::output::{counted, short, table};

@@ -8,10 +8,10 @@ mod steps;
 mod words;
 
 use clap::{Args, Subcommand};
+use trellis_admin::layout::{History as Layouts, LayoutReport};
 
 use super::CliResult;
 use super::terminal::asking::Asking;
-use crate::admin::layout::{History as Layouts, LayoutReport};
 use force::Force;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
 

@@ -1,13 +1,14 @@
 //! Layouts for people.
 
-use super::away::{back, cannot_move, left_out, owed, warning};
-use super::force;
-use super::words::{change, keeping, role};
-use crate::admin::layout::{
+use trellis_admin::layout::{
     Away, Copies, History, LayoutReport, LayoutState, NewRole, NodeMoving, Placement, Preview, PreviewNode,
     PreviewZone, Role, RoleReport, Room, StagedReport, TooSmall, VersionReport,
 };
-use crate::admin::{LinkState, NoRole, NodeRole, NodeStatus};
+use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
+
+use super::away::{back, cannot_move, left_out, owed, warning};
+use super::force;
+use super::words::{change, keeping, role};
 use crate::cli::status::state;
 use crate::cli::terminal::output::{amount, bytes, counted, moment, percent, short, span, table};
 

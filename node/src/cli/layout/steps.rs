@@ -2,18 +2,18 @@
 
 use clap::Args;
 use serde::Serialize;
+use trellis_admin::layout::{self, Applied, Away, Change, LayoutReport, Role, RoleReport, StagedReport};
+use trellis_admin::{Client, ClientError};
+use trellis_config::Redundancy;
+use trellis_env::size::parse_bytes;
 
 use super::away::owed;
 use super::{disks, show};
-use crate::admin::layout::{self, Applied, Away, Change, LayoutReport, Role, RoleReport, StagedReport};
-use crate::admin::{Client, ClientError};
 use crate::cli::CliResult;
 use crate::cli::names::id_of;
 use crate::cli::repair::pause;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::progress::{HowFar, POLL, Progress};
-use crate::config::Redundancy;
-use crate::size::parse_bytes;
 
 /// Stage a new or changed role for a node. Omitted options keep their values.
 #[derive(Debug, Args)]

@@ -1,10 +1,10 @@
 //! Small pieces of what is said about layouts.
 
+use trellis_admin::layout::Role;
+use trellis_config::Redundancy;
 use trellis_spec::layout::assign::ZoneRedundancy;
 
-use crate::admin::layout::Role;
 use crate::cli::terminal::output::{bytes, counted};
-use crate::config::Redundancy;
 
 /// What a node does.
 pub(super) fn role(role: Role) -> String {

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use trellis_cluster::events::WebhookConfig;
+use trellis_cluster::trace::{TRACE_MAX_BYTES, TraceSettings};
+use trellis_config::{AdminListen, parse_admin_listen, parse_listen, partitions};
+use trellis_env::logging::LogFormat;
+use trellis_env::{Env, boxed};
 
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::{DATA_VARIABLE, default_data, named_by};
 use crate::cli::terminal::output::{quoted, say};
-use crate::config::{AdminListen, parse_admin_listen, parse_listen, partitions};
-use crate::env::logging::LogFormat;
-use crate::env::{Env, boxed};
-use crate::events::WebhookConfig;
 use crate::node::Settings;
 use crate::start::dev::{DevCluster, DevOptions, NODES_MAX};
-use crate::trace::{TRACE_MAX_BYTES, TraceSettings};
 
 /// Nodes of one process share a machine that does other things as well.
 const MIN_FREE_BYTES: u64 = 64 << 20;

@@ -9,11 +9,11 @@ use std::io;
 
 use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use trellis_env::logging::{self, BadFilter, LogFormat};
+use trellis_storage::RowsError;
 
 use crate::cli::CliResult;
-use crate::env::logging::{self, BadFilter, LogFormat};
 pub(super) use crate::start::runtime::runtime;
-use crate::storage::RowsError;
 
 /// Options of the log.
 #[derive(Debug, Args)]

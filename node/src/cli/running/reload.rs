@@ -3,8 +3,8 @@
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use trellis_env::Env;
 
-use crate::env::Env;
 use crate::node::Node;
 
 /// The SIGHUP signals of the process.

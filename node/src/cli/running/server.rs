@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::Args;
+use trellis_config::ConfigFile;
+use trellis_env::{Env, boxed};
 
 use super::reload::Reloads;
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
 use crate::cli::terminal::asking::{CONFIG_VARIABLE, config_file};
-use crate::config::ConfigFile;
-use crate::env::{Env, boxed};
 use crate::start::server;
 
 /// Run one node of a cluster.

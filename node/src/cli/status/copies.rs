@@ -1,10 +1,11 @@
 //! The replication section of `trellis status`: which replicas are incomplete, why, and the next step.
 
-use crate::admin::status::copies::{CopiesState, CopiesStatus, LackStatus};
-use crate::admin::{LinkState, NodeRole, NodeStatus, Shared, Status};
+use trellis_admin::status::copies::{CopiesState, CopiesStatus, LackStatus};
+use trellis_admin::{LinkState, NodeRole, NodeStatus, Shared, Status};
+use trellis_cluster::{LostObjects, Missing, Reason};
+
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{amount, counted, short, span};
-use crate::cluster::{LostObjects, Missing, Reason};
 
 /// So many characters are shown of the key of an object.
 const KEY_CHARS: usize = 60;
@@ -217,8 +218,9 @@ fn away(lack: &LackStatus, nodes: &[NodeStatus], options: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use trellis_admin::HealthState;
+
     use super::*;
-    use crate::admin::HealthState;
     use serde_json::json;
 
     fn node(id: &str, state: &str, differs: Option<&str>) -> serde_json::Value {

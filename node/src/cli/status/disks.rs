@@ -1,9 +1,10 @@
 //! The disks of all nodes.
 
-use crate::admin::{DisksTold, NodeDisks};
+use trellis_admin::{DisksTold, NodeDisks};
+use trellis_cluster::{DiskSeen, DiskState};
+
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{amount, bytes, table};
-use crate::cluster::{DiskSeen, DiskState};
 
 /// A row for each disk, or for a node that does not tell of any.
 pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {

@@ -9,17 +9,17 @@ mod work;
 use std::path::Path;
 
 use clap::Args;
+use trellis_admin::layout::Transition;
+use trellis_admin::{
+    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus,
+    Overall, StorageStatus, Verdict, elsewhere,
+};
+use trellis_storage::{FolderState, Taking};
 
 use super::names::Names;
 use super::terminal::asking::Asking;
 use super::terminal::output::{Exit, bytes, counted, quoted, short, span, table};
 use super::{CliResult, shards};
-use crate::admin::layout::Transition;
-use crate::admin::{
-    self, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, Overall,
-    StorageStatus, Verdict, elsewhere,
-};
-use crate::storage::{FolderState, Taking};
 
 /// Show the health of the cluster: the verdict, replication, connections to other nodes, and the disks of all nodes.
 #[derive(Debug, Args)]
@@ -328,8 +328,9 @@ fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use trellis_admin::status::ReturningSpace;
+
     use super::*;
-    use crate::admin::status::ReturningSpace;
 
     #[test]
     fn a_layout_is_not_called_done_before_everything_is_copied() {

@@ -1,6 +1,7 @@
 //! Unfinished uploads, in a line of `trellis status`.
 
-use crate::admin::UploadsStatus;
+use trellis_admin::UploadsStatus;
+
 use crate::cli::terminal::output::{bytes, span};
 
 /// What they hold.

@@ -1,7 +1,8 @@
 //! The webhook lines of `trellis status`.
 
+use trellis_cluster::events::WebhookStatus;
+
 use crate::cli::terminal::output::{counted, moment};
-use crate::events::WebhookStatus;
 
 /// One or two lines for each webhook.
 pub(super) fn webhooks(seen: &[WebhookStatus]) -> String {

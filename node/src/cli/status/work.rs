@@ -1,9 +1,10 @@
 //! What takes a while on the nodes: how far it is, and how much longer.
 
-use crate::admin::NodeWork;
+use trellis_admin::NodeWork;
+use trellis_cluster::WorkSeen;
+
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{bytes, percent, span};
-use crate::cluster::WorkSeen;
 
 /// A line for each; nothing where there is none.
 pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {

@@ -9,12 +9,12 @@ use clap::Args;
 use clap::error::ErrorKind;
 use futures_core::future::LocalBoxFuture;
 use serde::Serialize;
+use trellis_admin::{Client, ClientError};
+use trellis_config::Config;
+use trellis_config::variables::DATA_DIR;
 
 use super::output::{print, quoted};
-use crate::admin::{Client, ClientError};
 use crate::cli::CliResult;
-use crate::config::Config;
-use crate::config::variables::DATA_DIR;
 
 /// What names the data folder when no option does.
 pub(crate) const DATA_VARIABLE: &str = "TRELLIS_DATA";

@@ -8,9 +8,9 @@ use std::path::Path;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::macros::format_description;
+use trellis_cluster::Amount;
 
 use crate::cli::CliResult;
-use crate::cluster::Amount;
 
 /// A command did what it should, and what it found is said by its exit code.
 #[derive(Debug, thiserror::Error)]

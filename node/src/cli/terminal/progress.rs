@@ -3,8 +3,9 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+use trellis_cluster::Amount;
+
 use super::output::{bytes, span};
-use crate::cluster::Amount;
 
 /// How often what is waited for is asked.
 pub(crate) const POLL: Duration = Duration::from_millis(500);

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use trellis_admin::layout::Transition;
+use trellis_admin::status::copies::CopiesState;
+use trellis_admin::{Client, ClientError, Status};
+use trellis_cluster::Amount;
+use trellis_env::Env;
 
 use super::asking::{Asking, seconds};
 use super::output::{Exit, note, print, span};
 use super::progress::{HowFar, POLL, Progress};
-use crate::admin::layout::Transition;
-use crate::admin::status::copies::CopiesState;
-use crate::admin::{Client, ClientError, Status};
 use crate::cli::CliResult;
-use crate::cluster::Amount;
-use crate::env::Env;
 
 /// Wait until all replicas are in sync. Use this in scripts that restart or change one node at a time.
 ///

@@ -1,6 +1,6 @@
 //! Looks at how redundant everything is, which those who ask share.
 
-#[path = "../../../../node/src/admin/status/survey.rs"]
+#[path = "../../../../node/admin/src/status/survey.rs"]
 mod survey;
 
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! What a node knows of its cluster, and whose turn it is to look at something.
 
-#[path = "../../../../node/src/cluster/changes.rs"]
-mod changes;
-#[path = "../../../../node/src/cluster/inventory/due.rs"]
+#[path = "../../../../node/cluster/src/changes.rs"]
+pub(crate) mod changes;
+#[path = "../../../../node/cluster/src/inventory/due.rs"]
 mod due;
-#[path = "../../../../node/src/cluster/layouts/mod.rs"]
+#[path = "../../../../node/cluster/src/layouts/mod.rs"]
 mod layouts;
-#[path = "../../../../node/src/cluster/blocks/presence.rs"]
+#[path = "../../../../node/cluster/src/blocks/presence.rs"]
 mod presence;
 
 mod coordinator;
@@ -16,6 +16,6 @@ mod turns;
 
 pub(crate) use coordinator::{Coordinator, Redundancy, assess_redundancy};
 
-mod wire {
-    pub(super) use trellis_node::cluster::{DecodeError, decode, encode};
+pub(crate) mod wire {
+    pub(crate) use trellis_node::cluster::{DecodeError, decode, encode};
 }

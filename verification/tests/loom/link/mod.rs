@@ -1,35 +1,35 @@
 //! Calls on a connection, which stands in for the sockets.
 
-#[path = "../../../../node/src/link/asking.rs"]
+#[path = "../../../../node/link/src/asking.rs"]
 mod asking;
-#[path = "../../../../node/src/link/frame.rs"]
-mod frame;
-#[path = "../../../../node/src/link/queue.rs"]
+#[path = "../../../../node/link/src/frame.rs"]
+pub(crate) mod frame;
+#[path = "../../../../node/link/src/queue.rs"]
 mod queue;
 
 mod calls;
 
 pub(crate) use trellis_node::link::{Lane, LinkError, Message, PeerId};
 
-mod limits {
+pub(crate) mod limits {
     //! There is always room.
 
     use super::Message;
 
-    pub(super) struct Credit;
+    pub(crate) struct Credit;
 
-    pub(super) struct Turn;
+    pub(crate) struct Turn;
 
-    pub(super) struct Window;
+    pub(crate) struct Window;
 
     impl Window {
-        pub(super) fn enter(&self, _: &Message) -> std::future::Ready<Option<Credit>> {
+        pub(crate) fn enter(&self, _: &Message) -> std::future::Ready<Option<Credit>> {
             std::future::ready(Some(Credit))
         }
     }
 }
 
-mod connection {
+pub(crate) mod connection {
     //! What is left of a connection without its sockets.
 
     use super::Lane;
@@ -37,18 +37,18 @@ mod connection {
     use super::limits::{Turn, Window};
     use super::queue::Queue;
 
-    pub(super) trait Receive {
+    pub(crate) trait Receive {
         fn receive(&self, frame: Frame) -> Result<(), Violation>;
     }
 
-    pub(super) struct Connection {
-        pub(super) lane: Lane,
-        pub(super) window: Window,
-        pub(super) queue: Queue,
+    pub(crate) struct Connection {
+        pub(crate) lane: Lane,
+        pub(crate) window: Window,
+        pub(crate) queue: Queue,
     }
 
     impl Connection {
-        pub(super) fn send(&self, frame: Frame, holds: Option<Turn>) {
+        pub(crate) fn send(&self, frame: Frame, holds: Option<Turn>) {
             self.queue.push(|waiting| waiting.frames.push_back((frame, holds)));
         }
     }

@@ -1,26 +1,26 @@
 //! The node's row store, all of it, over a disk in memory; and syncs of folders.
 
-#[path = "../../../../node/src/storage/direct.rs"]
-mod direct;
-#[path = "../../../../node/src/storage/dirty.rs"]
-mod dirty;
+#[path = "../../../../node/storage/src/direct.rs"]
+pub(crate) mod direct;
+#[path = "../../../../node/storage/src/dirty.rs"]
+pub(crate) mod dirty;
 #[expect(unused_imports, reason = "the node names what opening it says")]
-#[path = "../../../../node/src/storage/engine/mod.rs"]
+#[path = "../../../../node/storage/src/engine/mod.rs"]
 mod engine;
-#[path = "../../../../node/src/storage/fault.rs"]
-mod fault;
-#[path = "../../../../node/src/storage/files.rs"]
-mod files;
-#[path = "../../../../node/src/storage/blocks/folder_syncs.rs"]
+#[path = "../../../../node/storage/src/fault.rs"]
+pub(crate) mod fault;
+#[path = "../../../../node/storage/src/files.rs"]
+pub(crate) mod files;
+#[path = "../../../../node/storage/src/blocks/folder_syncs.rs"]
 mod folder_syncs;
-#[path = "../../../../node/src/storage/index/mod.rs"]
-mod index;
-#[path = "../../../../node/src/storage/log/mod.rs"]
-mod log;
-#[path = "../../../../node/src/storage/progress.rs"]
-mod progress;
-#[path = "../../../../node/src/storage/rows.rs"]
-mod rows;
+#[path = "../../../../node/storage/src/index/mod.rs"]
+pub(crate) mod index;
+#[path = "../../../../node/storage/src/log/mod.rs"]
+pub(crate) mod log;
+#[path = "../../../../node/storage/src/progress.rs"]
+pub(crate) mod progress;
+#[path = "../../../../node/storage/src/rows.rs"]
+pub(crate) mod rows;
 
 mod cleaning;
 mod commits;
@@ -35,7 +35,7 @@ pub(crate) use engine::Engine;
 pub(crate) use rows::{Batch, CORRUPT_VALUE, Change, Position, Room, Rows, RowsError};
 pub(crate) use store::{Store, open, run};
 
-mod folder {
+pub(crate) mod folder {
     //! Why a data folder cannot be opened; in scenes it always can.
 
     use std::io;
@@ -49,7 +49,7 @@ mod folder {
     }
 
     impl OpenError {
-        pub(super) fn io(folder: &Path) -> impl FnOnce(io::Error) -> Self {
+        pub(crate) fn io(folder: &Path) -> impl FnOnce(io::Error) -> Self {
             let folder = folder.to_owned();
             move |error| Self::Io { folder, error }
         }

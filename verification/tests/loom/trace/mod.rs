@@ -1,8 +1,8 @@
 //! The recorder of traces.
 
-#[path = "../../../../node/src/trace/queue.rs"]
+#[path = "../../../../node/cluster/src/trace/queue.rs"]
 mod queue;
-#[path = "../../../../node/src/trace/recorder.rs"]
+#[path = "../../../../node/cluster/src/trace/recorder.rs"]
 mod recorder;
 
 mod records;

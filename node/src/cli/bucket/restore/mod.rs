@@ -7,19 +7,19 @@ use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
+use trellis_admin::{Client, ClientError};
+use trellis_env::Env;
+use trellis_store::{RestoreExpiry, RestorePage, RestoreRequest};
 
 use self::summary::Summary;
 use self::time::{RestoreTime, timestamp};
 use super::path_part;
-use crate::admin::{Client, ClientError};
 use crate::cli::CliResult;
 use crate::cli::running::Signals;
 use crate::cli::terminal::asking::Asking;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{Exit, counted, note, print, quoted, say, span};
 use crate::cli::terminal::progress::{HowFar, Progress};
-use crate::env::Env;
-use crate::store::{RestoreExpiry, RestorePage, RestoreRequest};
 
 /// The exit code that shells use for a command that Ctrl-C ended.
 const INTERRUPTED: u8 = 130;

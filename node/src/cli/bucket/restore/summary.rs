@@ -1,9 +1,9 @@
 //! The accumulated result of a preview or a restore, and its text.
 
 use serde::Serialize;
+use trellis_store::{RestoreFailure, RestoreGroup, RestorePage, RestoreTotals};
 
 use crate::cli::terminal::output::{bytes, counted, table};
-use crate::store::{RestoreFailure, RestoreGroup, RestorePage, RestoreTotals};
 
 /// The maximum number of failures in the JSON output. Standard error has all of them.
 const FAILURES_MAX: usize = 1000;

@@ -1,7 +1,7 @@
+use trellis_config::Redundancy;
 use trellis_spec::layout::assign::ZoneRedundancy;
 
 use super::*;
-use crate::config::Redundancy;
 
 /// A settled layout with one node, which has so many of its 6 shares.
 fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {

@@ -1,0 +1,121 @@
+//! Permissions in a bucket, and access keys that are created for one bucket.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
+use trellis_s3api::object::hex;
+use trellis_store::{KeyRights, KeySummary, RightChange};
+
+use super::actor::Actor;
+use super::{buckets, check_key_name, exposure, key_names, to_json};
+use crate::refusal::{Refused, refused};
+use crate::status::observer::Observer;
+use crate::status::{KeySecret, NewBucketKey, NewRight};
+
+/// Changes the permissions of a key, or of everyone.
+pub(super) async fn change_right(
+    observer: &Observer,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    new: &NewRight,
+) -> Result<Bytes, Refused> {
+    if new.key == EVERYONE {
+        return exposure::change_permission(observer, bucket, new.change).await;
+    }
+    let is_revocation = matches!(new.change, RightChange::DenyWrite | RightChange::DenyAll);
+    let id = match resolve(observer, actor, bucket, &new.key).await {
+        Ok(key) => {
+            let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && new.change != RightChange::Own;
+            if !is_revocation && !stays_in_bucket {
+                key.require_independent()?;
+            }
+            key.id
+        }
+        // The permissions of a deleted key can be changed too.
+        Err(error) if error.status == StatusCode::NOT_FOUND && has_grant(bucket, &new.key) => new.key.clone(),
+        Err(error) => return Err(error),
+    };
+    let store = observer.store();
+    let changed = store.change_right(&bucket.name, &AccessKey(id), new.change).await?;
+    Ok(to_json(&buckets::describe(observer, &changed).await?))
+}
+
+/// Creates a key that can use this bucket and nothing else.
+pub(super) async fn create(
+    observer: &Observer,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    new: NewBucketKey,
+) -> Result<Bytes, Refused> {
+    check_key_name(&new.name)?;
+    let rights = KeyRights {
+        creates_buckets: false,
+        operator: false,
+    };
+    let (store, provenance) = (observer.store(), actor.provenance(Some(bucket)));
+    let key = store.create_key_from(&new.name, rights, provenance).await?;
+    let change = match new.writes {
+        true => RightChange::AllowWrite,
+        false => RightChange::AllowRead,
+    };
+    if let Err(error) = store.change_right(&bucket.name, &key.id, change).await {
+        // If this fails too, the key is harmless: its secret is never shown.
+        let _ = store.delete_key(key.id.as_str()).await;
+        return Err(error.into());
+    }
+    Ok(to_json(&KeySecret {
+        id: key.id.0,
+        name: new.name,
+        secret: key.secret.0,
+    }))
+}
+
+/// Deletes a key that can use this bucket and nothing else. Only operators may delete a key that was not created for it.
+pub(super) async fn delete(
+    observer: &Observer,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    wanted: &str,
+) -> Result<Bytes, Refused> {
+    let (store, bucket_id) = (observer.store(), hex(&bucket.id.0));
+    let mut keys = store.list_keys().await?;
+    keys.retain(|key| is_related(bucket, &bucket_id, key));
+    let key = key_names::find_for_owner(&keys, wanted, &bucket_id)?;
+    let conflict = |problem: &str| {
+        let message = format!(
+            "the access key {} {problem}; revoke its permission instead (`deny-all`), or have an operator run `trellis key delete`",
+            key.id
+        );
+        refused(StatusCode::CONFLICT, message)
+    };
+    if !actor.is_operator() && !key.is_for_bucket(&bucket_id) {
+        return Err(conflict("is not recorded as created for this bucket"));
+    }
+    let id = AccessKey(key.id.clone());
+    let buckets = store.buckets_of(&id).await?;
+    if key.operator || key.creates_buckets || buckets.iter().any(|other| other.id != bucket.id) {
+        return Err(conflict("has permissions beyond this bucket"));
+    }
+    store.delete_key(id.as_str()).await?;
+    store.change_right(&bucket.name, &id, RightChange::DenyAll).await?;
+    Ok(to_json(&()))
+}
+
+/// The key that a request about `bucket` refers to.
+async fn resolve(observer: &Observer, actor: &Actor, bucket: &BucketInfo, wanted: &str) -> Result<KeySummary, Refused> {
+    let (mut keys, bucket_id) = (observer.store().list_keys().await?, hex(&bucket.id.0));
+    if !matches!(actor, Actor::Owner(_)) {
+        return key_names::find(&keys, wanted, Some(&bucket_id)).cloned();
+    }
+    // An owner must not discover unrelated keys by guessing their names.
+    keys.retain(|key| key.id == wanted || is_related(bucket, &bucket_id, key));
+    key_names::find_for_owner(&keys, wanted, &bucket_id).cloned()
+}
+
+fn is_related(bucket: &BucketInfo, bucket_id: &str, key: &KeySummary) -> bool {
+    key.is_for_bucket(bucket_id) || has_grant(bucket, &key.id)
+}
+
+fn has_grant(bucket: &BucketInfo, id: &str) -> bool {
+    bucket.grants.iter().any(|grant| grant.key.as_str() == id)
+}

@@ -1,0 +1,278 @@
+//! Buckets, and who may do what in them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use serde::{Deserialize, Serialize};
+use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE, Grant};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
+use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::settings::exposure::{WebsiteScope, blocks_public_access, public_through, website_scope};
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::settings::{Setting, Settings};
+use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_store::{KeySummary, RightsError};
+
+use super::versioning::BucketVersioning;
+use super::{key_names, to_json};
+use crate::refusal::{Refused, refused};
+use crate::status::observer::Observer;
+use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
+
+/// The names of access keys, by ID.
+struct KeyNames(BTreeMap<String, String>);
+
+impl KeyNames {
+    fn new(keys: Vec<KeySummary>) -> KeyNames {
+        KeyNames(keys.into_iter().map(|key| (key.id, key.name)).collect())
+    }
+
+    fn of(&self, id: &AccessKey) -> String {
+        self.0.get(id.as_str()).cloned().unwrap_or_default()
+    }
+}
+
+/// Tells of those buckets that are wanted.
+pub(super) async fn list(observer: &Observer, wanted: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, Refused> {
+    let buckets = observer.store().buckets_with_settings(wanted).await?;
+    Ok(to_json(&describe_all(observer, buckets).await?.0))
+}
+
+/// One bucket with its current settings and usage.
+pub(super) async fn describe(observer: &Observer, bucket: &BucketInfo) -> Result<BucketSummary, Refused> {
+    Ok(details(observer, bucket).await?.details.summary)
+}
+
+/// Adds aliases, usage and the names of keys to buckets.
+async fn describe_all(
+    observer: &Observer,
+    buckets: Vec<(BucketInfo, Arc<Settings>)>,
+) -> Result<(Vec<BucketSummary>, KeyNames), Refused> {
+    let store = observer.store();
+    let (buckets, settings): (Vec<BucketInfo>, Vec<Arc<Settings>>) = buckets.into_iter().unzip();
+    let (keys, names, usage) = tokio::join!(store.list_keys(), store.names_of_buckets(), store.usage(&buckets));
+    let (keys, mut names) = (KeyNames::new(keys?), names?);
+    let describe = |(bucket, settings): (BucketInfo, Arc<Settings>)| {
+        let mut aliases = names.remove(&bucket.id.0).unwrap_or_default();
+        aliases.retain(|name| name != bucket.name.as_str());
+        BucketSummary {
+            aliases,
+            usage: usage.get(&bucket.id).copied(),
+            ..summary(bucket, &settings, &keys)
+        }
+    };
+    let described = buckets.into_iter().zip(settings).map(describe).collect();
+    Ok((described, keys))
+}
+
+/// A bucket with its permissions, usage and settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketDetails {
+    /// The fields that bucket listings also contain.
+    #[serde(flatten)]
+    pub summary: BucketSummary,
+    /// The names of the configured settings, such as `policy`, `cors` and `lifecycle`.
+    pub settings: Vec<String>,
+    /// The access keys that the bucket policy names.
+    pub policy_keys: Vec<NamedKey>,
+    /// The objects that the website serves, or would serve if it were enabled.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "crate::schemas::WebsiteScope"))]
+    pub website_scope: WebsiteScope,
+}
+
+/// A bucket with its permissions, usage, settings, versioning state and Object Lock configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketDetails"))]
+pub struct BucketReport {
+    #[serde(flatten)]
+    pub details: BucketDetails,
+    #[serde(flatten)]
+    pub versioning: BucketVersioning,
+    /// Whether the bucket has several shards, or a move between shards is in progress.
+    #[serde(default)]
+    pub is_sharded: bool,
+    /// The URL at which this node serves the bucket's website while that is enabled. Null if the node serves no websites.
+    #[serde(default)]
+    pub website_url: Option<String>,
+    /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
+    #[serde(default)]
+    pub policy_warnings: Vec<String>,
+}
+
+/// The ID and name of an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NamedKey {
+    /// The access key ID.
+    pub key: String,
+    /// The name of the access key. Empty if the key has no name or was deleted.
+    pub name: String,
+}
+
+pub async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Bytes, Refused> {
+    Ok(to_json(&details(observer, bucket).await?))
+}
+
+async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketReport, Refused> {
+    let settings = observer.store().settings_now(bucket).await?;
+    let (mut described, keys) = describe_all(observer, vec![(bucket.clone(), settings.clone())]).await?;
+    let named = |key: AccessKey| NamedKey {
+        name: keys.of(&key),
+        key: key.0,
+    };
+    let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
+    let details = BucketDetails {
+        settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
+        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named).collect(),
+        website_scope: website_scope(bucket, &settings),
+        summary: described.pop().ok_or(StoreError::NoSuchBucket)?,
+    };
+    let versioning = BucketVersioning::of(&settings);
+    let map = observer.store().cached_shard_map(bucket);
+    let is_sharded = map.shards().len() > 1 || map.moving().is_some();
+    Ok(BucketReport {
+        details,
+        versioning,
+        is_sharded,
+        website_url: observer.website_url(bucket.name.as_str()),
+        policy_warnings: policy_warnings(bucket, &settings),
+    })
+}
+
+pub(super) async fn create(observer: &Observer, new: NewBucket) -> Result<Bytes, Refused> {
+    let name = bucket_name(&new.name)?;
+    if new.allow_delete && !new.content_addressed {
+        let message = "`allow_delete` applies only with `\"content_addressed\": true`";
+        return Err(refused(StatusCode::BAD_REQUEST, message.to_owned()));
+    }
+    let keys = observer.store().list_keys().await?;
+    let owner = key_names::find(&keys, &new.owner, None)?;
+    owner.require_independent()?;
+    let origin = Origin {
+        caller: AccessKey(owner.id.clone()),
+        invocation: None,
+    };
+    let store = observer.store();
+    let (created, settings) = if new.content_addressed {
+        let addressing = ContentAddressing {
+            allow_delete: new.allow_delete,
+        };
+        let created = store.create_content_addressed_bucket(&origin, &name, addressing).await;
+        (created, addressing.settings())
+    } else {
+        (store.create_bucket(&origin, &name).await, Settings::default())
+    };
+    Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys))))
+}
+
+pub(super) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
+    let bucket = existing(observer, &bucket_name(name)?).await?;
+    let origin = Origin {
+        caller: bucket.owner.clone(),
+        invocation: None,
+    };
+    let deleted = observer.store().delete_bucket(&origin, &bucket).await;
+    if deleted == Err(StoreError::BucketNotEmpty) && observer.store().settings_now(&bucket).await?.forbids_deletion() {
+        let message = format!(
+            "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
+             with all its objects, run `trellis bucket delete {name} --purge`"
+        );
+        return Err(refused(StatusCode::CONFLICT, message));
+    }
+    deleted?;
+    Ok(to_json(&()))
+}
+
+/// The bucket that a part of a path means.
+pub(super) async fn named(observer: &Observer, name: &str) -> Result<BucketInfo, Refused> {
+    existing(observer, &bucket_name(name)?).await
+}
+
+pub(super) async fn set_quota(observer: &Observer, name: &str, quota: Quota) -> Result<Bytes, Refused> {
+    let name = bucket_name(name)?;
+    let bucket = existing(observer, &name).await?;
+    observer.store().set_quota(&bucket, &quota).await?;
+    show(observer, &bucket).await
+}
+
+pub(super) async fn add_alias(observer: &Observer, name: &str, new: NewAlias) -> Result<Bytes, Refused> {
+    let bucket = existing(observer, &bucket_name(name)?).await?;
+    observer.store().add_alias(&bucket, &bucket_name(&new.alias)?).await?;
+    Ok(to_json(&new))
+}
+
+pub(super) async fn remove_alias(observer: &Observer, name: &str, alias: &str) -> Result<Bytes, Refused> {
+    let (bucket, alias) = (existing(observer, &bucket_name(name)?).await?, bucket_name(alias)?);
+    let removed = observer.store().remove_alias(&bucket, &alias).await;
+    if matches!(removed, Err(StoreError::NoSuchBucket)) {
+        let message = format!(
+            "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
+            bucket.name
+        );
+        return Err(refused(StatusCode::NOT_FOUND, message));
+    }
+    removed?;
+    Ok(to_json(&()))
+}
+
+async fn existing(observer: &Observer, name: &BucketName) -> Result<BucketInfo, Refused> {
+    observer.store().bucket_now(name).await?.ok_or_else(|| {
+        let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
+        refused(StatusCode::NOT_FOUND, message)
+    })
+}
+
+/// Validates the name of a bucket or an alias.
+pub fn bucket_name(name: &str) -> Result<BucketName, Refused> {
+    BucketName::parse(name).map_err(|_| {
+        let message = format!(
+            "{name:?} is not a valid bucket name: a bucket name has 3 to 63 characters of a-z, 0-9, dot and hyphen, starts and \
+             ends with a letter or digit, and has no adjacent dots. IP addresses and the prefixes and suffixes that S3 reserves \
+             are not allowed"
+        );
+        refused(StatusCode::BAD_REQUEST, message)
+    })
+}
+
+fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSummary {
+    let name = |id: &AccessKey| keys.of(id);
+    let public_through = public_through(&info, settings);
+    let right = |grant: &Grant| RightSummary {
+        key: grant.key.0.clone(),
+        name: name(&grant.key),
+        writes: matches!(grant.access, Access::Write | Access::ReadWrite | Access::Full),
+    };
+    let others = info.grants.iter().filter(|grant| grant.key.as_str() != EVERYONE);
+    BucketSummary {
+        rights: others.map(right).collect(),
+        is_public: !public_through.is_empty(),
+        public_through,
+        blocks_public_access: blocks_public_access(&info, settings),
+        aliases: Vec::new(),
+        usage: None,
+        quota: Quota::of(settings),
+        consistency: settings.consistency(),
+        content_addressing: settings.content_addressing(),
+        owner_name: name(&info.owner),
+        name: info.name.to_string(),
+        created_ms: info.created.ms(),
+        id: hex(&info.id.0),
+        owner: info.owner.0,
+    }
+}
+
+impl From<RightsError> for Refused {
+    fn from(error: RightsError) -> Self {
+        match error {
+            RightsError::IsOwner(_) => refused(StatusCode::CONFLICT, error.to_string()),
+            RightsError::EverybodyReads => refused(StatusCode::BAD_REQUEST, error.to_string()),
+            RightsError::Store(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Discards a version whose metadata is lost. In a bucket with Object Lock, no S3 request can do that, because the lock is unknown.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::object::version::VersionId;
+
+use super::actor::Actor;
+use super::{buckets, read, to_json};
+use crate::refusal::{Refused, refused};
+use crate::status::observer::Observer;
+
+/// A request to discard a version whose metadata is lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DiscardVersion {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The object key.
+    pub key: String,
+    /// The version ID, or `null` as a string for the null version.
+    pub version_id: String,
+}
+
+#[boxed]
+pub(super) async fn discard(observer: &Observer, actor: &Actor, body: &[u8]) -> Result<Bytes, Refused> {
+    if !actor.is_operator() {
+        let message = "discarding a version requires an operator key, or a token with the scope `all`";
+        return Err(refused(StatusCode::FORBIDDEN, message.to_owned()));
+    }
+    let request: DiscardVersion = read(body)?;
+    let invalid =
+        |what: &str, value: &str| refused(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {what}"));
+    let key = ObjectKey::parse(&request.key).map_err(|_| invalid("object key", &request.key))?;
+    let id = VersionId::parse(&request.version_id).ok_or_else(|| invalid("version ID", &request.version_id))?;
+    let bucket = buckets::named(observer, &request.bucket).await?;
+    if observer.store().discard_version(&bucket, &key, &id).await? {
+        tracing::warn!(bucket = %bucket.name, key = request.key, version = %id, "an operator discarded a corrupt version");
+        return Ok(to_json(&()));
+    }
+    let message = format!(
+        "version {id} of {:?} was not discarded: this requires that its only replica is online and has lost its metadata; \
+         `trellis status` names the corrupt versions",
+        request.key
+    );
+    Err(refused(StatusCode::CONFLICT, message))
+}

@@ -1,0 +1,101 @@
+//! Who asks, as they are told it.
+
+use serde::{Deserialize, Serialize};
+use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, Caller, access};
+use trellis_s3api::error::StoreError;
+use trellis_store::KeySummary;
+
+use super::tokens::{Scope, TokenSummary};
+use crate::status::observer::Observer;
+
+/// The identity and permissions of the caller.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Me {
+    /// The access key ID. Null if the caller uses a token or the local socket.
+    pub id: Option<String>,
+    /// The name of the access key or token.
+    pub name: String,
+    /// Whether the caller has full access to the admin API.
+    pub operator: bool,
+    /// The scope of the token, if the caller uses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+    /// Whether the caller may create buckets.
+    pub creates_buckets: bool,
+    /// The expiry time of the key or token, in milliseconds since the Unix epoch. Omitted if it never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_ms: Option<u64>,
+    /// The URL of the S3 endpoint: the configured one, or else the address on which the node listens.
+    #[serde(default)]
+    pub s3: String,
+    /// The buckets that the access key may use.
+    pub buckets: Vec<MyBucket>,
+}
+
+/// The caller's permissions in a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MyBucket {
+    /// The name of the bucket.
+    pub name: String,
+    /// The creation time of the bucket, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// Whether the caller owns the bucket.
+    pub owns: bool,
+    /// Whether the caller may list and read objects.
+    pub reads: bool,
+    /// Whether the caller may write and delete objects.
+    pub writes: bool,
+}
+
+impl Me {
+    /// Who uses the socket in the data folder.
+    pub(crate) fn of_the_socket() -> Me {
+        Me {
+            operator: true,
+            ..Me::default()
+        }
+    }
+
+    /// The holder of a token.
+    pub(crate) fn of_token(observer: &Observer, token: TokenSummary) -> Me {
+        Me {
+            s3: observer.s3().to_owned(),
+            name: token.name,
+            operator: token.scope == Scope::All,
+            creates_buckets: token.scope != Scope::Read,
+            scope: Some(token.scope),
+            ends_ms: Some(token.ends_ms),
+            ..Me::default()
+        }
+    }
+
+    /// The holder of an access key.
+    pub(crate) async fn of_key(observer: &Observer, key: KeySummary) -> Result<Me, StoreError> {
+        let id = AccessKey(key.id);
+        let buckets = observer.store().buckets_of(&id).await?;
+        let caller = Caller::Key(id.clone());
+        Ok(Me {
+            buckets: buckets.iter().map(|bucket| my_bucket(&caller, bucket)).collect(),
+            id: Some(id.0),
+            name: key.name,
+            operator: key.operator,
+            scope: None,
+            creates_buckets: key.creates_buckets,
+            ends_ms: key.ends_ms,
+            s3: observer.s3().to_owned(),
+        })
+    }
+}
+
+fn my_bucket(caller: &Caller, bucket: &BucketInfo) -> MyBucket {
+    let access = access(caller, bucket);
+    MyBucket {
+        name: bucket.name.to_string(),
+        created_ms: bucket.created.ms(),
+        owns: access == Access::Full,
+        reads: matches!(access, Access::Read | Access::ReadWrite | Access::Full),
+        writes: matches!(access, Access::Write | Access::ReadWrite | Access::Full),
+    }
+}

@@ -1,0 +1,149 @@
+//! Builds the OpenAPI document from the route table.
+
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use schemars::{Schema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+use super::PATH;
+use super::routes::{Route, parameter_description, routes};
+use crate::Refused;
+
+/// Values at this depth, such as the schema of a field, are written on one line. This keeps the embedded file small and
+/// its diffs readable.
+const INLINE_DEPTH: usize = 5;
+
+pub(super) fn document() -> Value {
+    let mut schemas = Schemas::new();
+    let mut paths = json!({});
+    for (tag, routes) in routes() {
+        for route in routes {
+            let item = &mut paths[route.path];
+            assert!(item.get(route.method).is_none(), "{} is listed twice", route.path);
+            item[route.method] = operation(tag, &route, &mut schemas);
+            let parameters = parameters(route.path);
+            if !parameters.is_empty() {
+                item["parameters"] = parameters.into();
+            }
+        }
+    }
+    paths[PATH]["get"]["security"] = json!([]);
+    let error = content(schemas.responses.subschema_for::<Refused>());
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Trellis admin API",
+            "version": "1",
+            "description": "The administrative API of a Trellis node, which the CLI and the console use. \
+                See docs/reference/admin-api.md for addresses, authentication and permissions.",
+        },
+        "servers": [{"url": "http://127.0.0.1:3904"}],
+        "security": [{"signature": []}, {"token": []}],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {
+                "signature": {
+                    "type": "apiKey",
+                    "in": "header",
+                    "name": "Authorization",
+                    "description": "AWS Signature Version 4, for the service `s3` and the region of the cluster.",
+                },
+                "token": {"type": "http", "scheme": "bearer", "description": "A token from `trellis token create`."},
+            },
+            "responses": {"Refused": {"description": "The request failed.", "content": error}},
+            "schemas": schemas.into_definitions(),
+        },
+    })
+}
+
+fn operation(tag: &str, route: &Route, schemas: &mut Schemas) -> Value {
+    let response = content((route.response)(&mut schemas.responses));
+    let mut operation = json!({
+        "summary": route.summary,
+        "tags": [tag],
+        "responses": {
+            "200": {"description": "Success.", "content": response},
+            "default": {"$ref": "#/components/responses/Refused"},
+        },
+    });
+    if let Some(request) = route.request {
+        operation["requestBody"] = json!({"required": true, "content": content(request(&mut schemas.requests))});
+    }
+    operation
+}
+
+fn content(schema: Schema) -> Value {
+    json!({"application/json": {"schema": schema}})
+}
+
+fn parameters(path: &str) -> Vec<Value> {
+    let names = path
+        .split('/')
+        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let parameter = |name: &str| {
+        let description = parameter_description(name);
+        json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}, "description": description})
+    };
+    names.map(parameter).collect()
+}
+
+/// One generator for each direction, because a field with a default is optional in a request but always present in a
+/// response.
+struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+impl Schemas {
+    fn new() -> Schemas {
+        let settings = SchemaSettings::draft2020_12().with(|settings| {
+            settings.definitions_path = "/components/schemas".into();
+        });
+        // The defaults of response fields exist only so that the CLI can read the responses of older nodes.
+        let remove_defaults = RecursiveTransform(|schema: &mut Schema| {
+            schema.remove("default");
+        });
+        Schemas {
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings
+                .for_serialize()
+                .with_transform(remove_defaults)
+                .into_generator(),
+        }
+    }
+
+    /// All named schemas. A type that is used in both directions gets its request schema, which requires fewer fields.
+    fn into_definitions(mut self) -> Map<String, Value> {
+        let mut definitions = self.responses.take_definitions(true);
+        for (name, request) in self.requests.take_definitions(true) {
+            if let Some(response) = definitions.get(&name) {
+                let is_same_type = response["description"] == request["description"];
+                assert!(is_same_type, "a request type and a response type are both named {name}");
+            }
+            definitions.insert(name, request);
+        }
+        definitions
+    }
+}
+
+/// Formats a value that is nested `depth` levels deep in the document.
+pub(super) fn render(value: &Value, depth: usize) -> String {
+    let child = |value: &Value| render(value, depth + 1);
+    let (open, lines, close): (char, Vec<String>, char) = match value {
+        Value::Object(fields) if depth < INLINE_DEPTH && !fields.is_empty() => {
+            let lines = fields
+                .iter()
+                .map(|(name, value)| format!("{}: {}", json!(name), child(value)));
+            ('{', lines.collect(), '}')
+        }
+        Value::Array(items) if depth < INLINE_DEPTH && items.iter().any(Value::is_object) => {
+            ('[', items.iter().map(child).collect(), ']')
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) | Value::Object(_) => {
+            return value.to_string();
+        }
+    };
+    let indent = "  ".repeat(depth);
+    let lines = lines.join(&format!(",\n{indent}  "));
+    format!("{open}\n{indent}  {lines}\n{indent}{close}")
+}

@@ -1,0 +1,285 @@
+//! The routes of the admin API, with the types of their request and response bodies.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde_json::{Map, Value};
+use trellis_cluster::events::{DroppedEvents, QueuedEvent, WebhookQueue};
+use trellis_cluster::{LossReport, WorkerReport};
+use trellis_store::{KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
+
+use super::PATH;
+use crate::api::ME;
+use crate::api::clock::ConfirmedDate;
+use crate::api::permissions::KeyPermission;
+use crate::api::search::{SearchRequest, SearchResults};
+use crate::api::traffic::Traffic;
+use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
+use crate::schemas::{Consistency, Quota, Rate};
+use crate::{
+    BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion, Documents, Exposure, ForgetNode,
+    ForgottenNode, ImportCheck, ImportState, ImportedSecret, KeySecret, Me, MergeShards, NewAlias, NewBucket,
+    NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret,
+    NewToken, NewVersioning, NodeStatus, ObjectLock, Printed, PurgePage, PurgeRequest, SplitShard, Status, TokenSecret,
+    TokenSummary, VersioningReport,
+};
+
+type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+pub(super) struct Route {
+    pub(super) method: &'static str,
+    pub(super) path: &'static str,
+    pub(super) summary: &'static str,
+    /// `None` if the route ignores the request body.
+    pub(super) request: Option<SchemaFn>,
+    pub(super) response: SchemaFn,
+}
+
+/// All routes, grouped by OpenAPI tag.
+pub(super) fn routes() -> [(&'static str, Vec<Route>); 4] {
+    [
+        ("access", access()),
+        ("buckets", buckets()),
+        ("cluster", cluster()),
+        ("webhooks", webhooks()),
+    ]
+}
+
+fn access() -> Vec<Route> {
+    vec![
+        get::<Me>(ME, "Get the identity and permissions of the caller"),
+        get::<Map<String, Value>>(PATH, "Get this document"),
+        get::<Vec<KeySummary>>("/v1/keys", "List access keys"),
+        post::<KeySecret>("/v1/keys", "Create an access key").body::<NewKeyName>(),
+        post::<String>("/v1/keys/import", "Import an access key and return its ID").body::<NewImportedKey>(),
+        post::<ImportState>(
+            "/v1/keys/import/check",
+            "Compare an ID and a secret with the existing access keys",
+        )
+        .body::<ImportCheck>(),
+        post::<KeySummary>(
+            "/v1/keys/{key}/import-secret",
+            "Replace the secret of an access key with a given one",
+        )
+        .body::<ImportedSecret>(),
+        delete::<()>("/v1/keys/{key}", "Delete an access key that owns no bucket"),
+        post::<KeySecret>("/v1/keys/{key}/secret", "Rotate the secret of an access key"),
+        post::<KeySummary>("/v1/keys/{key}/rights", "Change the permissions of a key").body::<NewKeyRights>(),
+        post::<KeySummary>("/v1/keys/{key}/end", "Set the expiry of an access key").body::<NewKeyEnd>(),
+        post::<KeySummary>(
+            "/v1/keys/{key}/detach",
+            "Make a child key independent of the bucket owner that created it",
+        ),
+        post::<KeySummary>("/v1/keys/{key}/rate", "Set the rate limits of an access key").body::<Rate>(),
+        get::<Vec<KeyPermission>>("/v1/permissions", "List the buckets that each access key can use"),
+        get::<Vec<TokenSummary>>("/v1/tokens", "List tokens, including expired ones"),
+        post::<TokenSecret>("/v1/tokens", "Create a token").body::<NewToken>(),
+        delete::<()>("/v1/tokens/{token}", "Delete a token"),
+        get::<Vec<SecretSummary>>("/v1/secrets", "List encryption keys"),
+        post::<SecretSummary>("/v1/secrets", "Create an encryption key").body::<NewSecret>(),
+        delete::<()>(
+            "/v1/secrets/{secret}",
+            "Delete an encryption key, which makes its objects permanently unreadable",
+        ),
+        post::<SecretSummary>(
+            "/v1/secrets/{secret}/rotate",
+            "Rotate an encryption key for future writes",
+        ),
+    ]
+}
+
+fn buckets() -> Vec<Route> {
+    vec![
+        get::<Vec<BucketSummary>>(
+            "/v1/buckets",
+            "List all buckets, or only the caller's if it is not an operator",
+        ),
+        post::<BucketSummary>("/v1/buckets", "Create a bucket").body::<NewBucket>(),
+        get::<BucketReport>("/v1/buckets/{bucket}", "Get the permissions and settings of a bucket"),
+        delete::<()>("/v1/buckets/{bucket}", "Delete an empty bucket"),
+        post::<BucketReport>("/v1/buckets/{bucket}/quota", "Set the quota of a bucket").body::<Quota>(),
+        post::<BucketReport>("/v1/buckets/{bucket}/consistency", "Replace the read modes of a bucket").body::<Consistency>(),
+        post::<PurgePage>(
+            "/v1/buckets/{bucket}/purge",
+            "Delete one page of objects from a content-addressed bucket that does not allow deletion, and finally the bucket",
+        )
+        .body::<PurgeRequest>(),
+        get::<BucketDocuments>(
+            "/v1/buckets/{bucket}/documents",
+            "Get the policy and the CORS, lifecycle and website configurations",
+        ),
+        post::<BucketDocuments>(
+            "/v1/buckets/{bucket}/documents",
+            "Atomically set or remove the policy and the CORS, lifecycle and website configurations",
+        )
+        .body::<Documents>(),
+        post::<BucketDocuments>(
+            "/v1/buckets/{bucket}/confirm-lifecycle",
+            "Resume the lifecycle rules that a forced layout has paused",
+        )
+        .body::<ConfirmLifecycle>(),
+        post::<VersioningReport>("/v1/buckets/{bucket}/versioning", "Enable or suspend versioning")
+            .body::<NewVersioning>(),
+        post::<VersioningReport>(
+            "/v1/buckets/{bucket}/object-lock",
+            "Permanently enable Object Lock and versioning, and replace the default retention",
+        )
+        .body::<ObjectLock>(),
+        post::<RestorePage>(
+            "/v1/buckets/{bucket}/restore",
+            "Restore one page of keys to an earlier time, or preview the changes",
+        )
+        .body::<RestoreRequest>(),
+        post::<SearchResults>(
+            "/v1/buckets/{bucket}/search",
+            "Find one page of the objects that match a query",
+        )
+        .body::<SearchRequest>(),
+        get::<ShardReport>(
+            "/v1/buckets/{bucket}/shards",
+            "List the shards of a bucket, and the move in progress",
+        ),
+        post::<ShardReport>("/v1/buckets/{bucket}/shards/split", "Start to split a shard").body::<SplitShard>(),
+        post::<ShardReport>(
+            "/v1/buckets/{bucket}/shards/merge",
+            "Start to merge two adjacent shards",
+        )
+        .body::<MergeShards>(),
+        post::<BucketSummary>(
+            "/v1/buckets/{bucket}/rights",
+            "Change the permissions of an access key, or of everyone, in a bucket",
+        )
+        .body::<NewRight>(),
+        get::<Exposure>(
+            "/v1/buckets/{bucket}/exposure",
+            "List what makes a bucket or its objects public; scans objects for up to 30 seconds",
+        ),
+        post::<BucketSummary>(
+            "/v1/buckets/{bucket}/public-access-block",
+            "Turn on all four settings of the public access block",
+        ),
+        delete::<BucketSummary>(
+            "/v1/buckets/{bucket}/public-access-block",
+            "Remove the public access block",
+        ),
+        post::<KeySecret>("/v1/buckets/{bucket}/keys", "Create a key for one bucket").body::<NewBucketKey>(),
+        delete::<()>(
+            "/v1/buckets/{bucket}/keys/{key}",
+            "Delete an access key that can use only this bucket",
+        ),
+        post::<NewAlias>("/v1/buckets/{bucket}/aliases", "Add an alias to a bucket").body::<NewAlias>(),
+        delete::<()>("/v1/buckets/{bucket}/aliases/{alias}", "Remove an alias from a bucket"),
+    ]
+}
+
+fn cluster() -> Vec<Route> {
+    vec![
+        get::<Status>(
+            "/v1/status",
+            "Get the status of the node and the cluster (`trellis status --json`)",
+        ),
+        get::<Traffic>(
+            "/v1/traffic",
+            "Get the client traffic of the cluster during the last hour",
+        ),
+        get::<Vec<WorkerReport>>("/v1/workers", "List the workers that maintain replicas and membership"),
+        get::<Vec<WorkerReport>>("/v1/workers/all", "List all background workers of the node"),
+        get::<LossReport>(
+            "/v1/lost",
+            "List objects that have lost blocks, and the losses of forced layouts",
+        ),
+        get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
+        post::<NewNode>("/v1/nodes", "Connect to a node at an address").body::<NewNode>(),
+        post::<ForgottenNode>("/v1/nodes/forget", "Forget a node that is in no active layout").body::<ForgetNode>(),
+        post::<ConfirmedDate>(
+            "/v1/clock/confirm",
+            "Confirm the date of a single node after its clock has jumped",
+        )
+        .body::<ConfirmedDate>(),
+        post::<Printed>("/v1/invitations", "Create an invitation for new nodes").body::<NewInvitation>(),
+        get::<LayoutReport>("/v1/layout", "Get the current layout (`trellis layout show --json`)"),
+        get::<History>(
+            "/v1/layout/history",
+            "List the known layouts (`trellis layout history --json`)",
+        ),
+        post::<StagedReport>("/v1/layout/staged", "Stage a layout change").body::<Change>(),
+        delete::<StagedReport>("/v1/layout/staged", "Discard all staged changes"),
+        get::<Preview>("/v1/layout/preview", "Preview the staged changes"),
+        post::<Preview>(
+            "/v1/layout/check",
+            "Preview changes without staging them; fails if applying them would fail",
+        )
+        .body::<Vec<Change>>(),
+        post::<Applied>("/v1/layout/apply", "Apply the staged changes").body::<Apply>(),
+        post::<ForceReport>("/v1/layout/force/preview", "Preview a forced layout").body::<Force>(),
+        post::<ForceReport>("/v1/layout/force", "Force a layout that excludes lost nodes").body::<Force>(),
+        post::<()>("/v1/repair/compare", "Start anti-entropy repair on this node"),
+        post::<()>("/v1/repair/discard", "Discard a version whose metadata is lost").body::<DiscardVersion>(),
+        post::<()>(
+            "/v1/repair/reconcile",
+            "Repeat the reconciliation after a forced layout on this node",
+        ),
+        post::<()>("/v1/repair/scrub", "Start a scrub of all blocks on this node"),
+    ]
+}
+
+fn webhooks() -> Vec<Route> {
+    vec![
+        get::<Vec<WebhookQueue>>(
+            "/v1/webhooks",
+            "List this node's webhooks and the buckets that have queued events",
+        ),
+        get::<Vec<QueuedEvent>>(
+            "/v1/webhooks/{webhook}/buckets/{bucket}/events",
+            "List the oldest events of a bucket that are queued on this node, at most 256",
+        ),
+        delete::<DroppedEvents>(
+            "/v1/webhooks/{webhook}/buckets/{bucket}/events",
+            "Permanently drop all events of a bucket that are queued on this node",
+        ),
+        delete::<DroppedEvents>(
+            "/v1/webhooks/{webhook}/buckets/{bucket}/events/{id}",
+            "Permanently drop one event that is queued on this node",
+        ),
+    ]
+}
+
+pub(super) fn parameter_description(name: &str) -> &'static str {
+    match name {
+        "alias" => "An alias of the bucket.",
+        "bucket" => "The name of a bucket.",
+        "id" => "The ID of a queued event.",
+        "key" => "The ID or unique name of an access key.",
+        "secret" => "The name of an encryption key.",
+        "token" => "The name of a token.",
+        "webhook" => "The name of a webhook.",
+        _ => panic!("the path parameter {name} has no description"),
+    }
+}
+
+fn get<Response: JsonSchema>(path: &'static str, summary: &'static str) -> Route {
+    Route::new::<Response>("get", path, summary)
+}
+
+fn post<Response: JsonSchema>(path: &'static str, summary: &'static str) -> Route {
+    Route::new::<Response>("post", path, summary)
+}
+
+fn delete<Response: JsonSchema>(path: &'static str, summary: &'static str) -> Route {
+    Route::new::<Response>("delete", path, summary)
+}
+
+impl Route {
+    fn new<Response: JsonSchema>(method: &'static str, path: &'static str, summary: &'static str) -> Route {
+        Route {
+            method,
+            path,
+            summary,
+            request: None,
+            response: SchemaGenerator::subschema_for::<Response>,
+        }
+    }
+
+    fn body<Request: JsonSchema>(mut self) -> Route {
+        self.request = Some(SchemaGenerator::subschema_for::<Request>);
+        self
+    }
+}

@@ -1,0 +1,100 @@
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::generate::{document, render};
+use super::routes::routes;
+use super::{DOCUMENT, PATH};
+use crate::api::ME;
+
+const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib openapi";
+
+#[test]
+fn checked_in_document_matches_the_types() {
+    let text = render(&document(), 0) + "\n";
+    assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), document());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/openapi.json");
+        std::fs::write(path, text).unwrap();
+    } else {
+        assert!(DOCUMENT == text, "deploy/openapi.json is out of date; run\n{UPDATE}");
+    }
+}
+
+/// The method and path of each match arm in the source of the router, with `{}` for a parameter.
+fn router_arms() -> BTreeSet<(String, String)> {
+    let router = include_str!("../mod.rs");
+    let arms = router.split("(Method::").skip(1).filter_map(|arm| {
+        let (method, rest) = arm.split_once(", [")?;
+        let parts = rest.split_once(']')?.0.split(", ");
+        let path = parts.map(|part| match part.trim_matches('"') {
+            literal if literal != part => format!("/{literal}"),
+            _ => "/{}".to_owned(),
+        });
+        Some((method.to_lowercase(), path.collect()))
+    });
+    arms.collect()
+}
+
+#[test]
+fn route_table_matches_the_router() {
+    let routes = routes().into_iter().flat_map(|(_, routes)| routes);
+    let listed = routes.map(|route| {
+        let parts = route.path.split('/');
+        let parts: Vec<&str> = parts
+            .map(|part| if part.starts_with('{') { "{}" } else { part })
+            .collect();
+        (route.method.to_owned(), parts.join("/"))
+    });
+    let mut routed = router_arms();
+    // These two routes are handled before the router.
+    routed.extend([ME, PATH].map(|path| ("get".to_owned(), path.to_owned())));
+    let listed: BTreeSet<_> = listed.collect();
+    let differences: Vec<_> = listed.symmetric_difference(&routed).collect();
+    assert!(
+        differences.is_empty(),
+        "the route table and the router differ in {differences:?}"
+    );
+}
+
+/// All strings that are stored under `key`, at any depth.
+fn strings_under<'a>(value: &'a Value, key: &str) -> Vec<&'a str> {
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    let children = fields.chain(value.as_array().into_iter().flatten());
+    let nested = children.flat_map(|child| strings_under(child, key));
+    value[key].as_str().into_iter().chain(nested).collect()
+}
+
+#[test]
+fn every_reference_resolves() {
+    let document = document();
+    let references = strings_under(&document, "$ref");
+    assert!(references.contains(&"#/components/schemas/Status"));
+    for reference in references {
+        let target = reference
+            .strip_prefix('#')
+            .and_then(|pointer| document.pointer(pointer));
+        assert!(target.is_some_and(Value::is_object), "{reference} does not resolve");
+    }
+}
+
+#[test]
+fn schema_names_do_not_collide() {
+    for name in document()["components"]["schemas"].as_object().unwrap().keys() {
+        // `schemars` appends a number to the name of the second type.
+        let is_unique = name.chars().all(|c| c.is_ascii_alphabetic());
+        assert!(
+            is_unique,
+            "{name} shares its name with another type; use `schemars(rename)`"
+        );
+    }
+}
+
+#[test]
+fn descriptions_have_no_rustdoc_links() {
+    for description in strings_under(&document(), "description") {
+        let has_link = description.starts_with("[`") || description.contains(" [`");
+        assert!(!has_link, "API users cannot follow the link in {description:?}");
+    }
+}

@@ -1,0 +1,50 @@
+//! The buckets that each access key can use.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use trellis_s3api::bucket::{Access, Action, Caller, EVERYONE, access};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::access::keys_in_policy;
+
+use crate::status::observer::Observer;
+
+/// The permissions of one access key in one bucket. Public access and access control lists are not included.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct KeyPermission {
+    /// The access key ID.
+    key: String,
+    /// The name of the bucket.
+    bucket: String,
+    /// Whether the key owns the bucket.
+    owns: bool,
+    /// Whether the key has permission to list and read objects.
+    reads: bool,
+    /// Whether the key has permission to write and delete objects.
+    writes: bool,
+    /// Whether the bucket policy names the key, and may therefore allow more or less than the other fields state.
+    in_policy: bool,
+}
+
+/// Lists the permissions of all keys, ordered by bucket.
+pub(super) async fn list(observer: &Observer) -> Result<Vec<KeyPermission>, StoreError> {
+    let mut permissions = Vec::new();
+    for (bucket, settings) in observer.store().buckets_with_settings(|_| true).await? {
+        let in_policy = keys_in_policy(&bucket, &settings);
+        let granted = bucket.grants.iter().map(|grant| &grant.key);
+        let keys: BTreeSet<_> = granted.chain([&bucket.owner]).chain(&in_policy).collect();
+        for key in keys.into_iter().filter(|key| key.as_str() != EVERYONE) {
+            let access = access(&Caller::Key(key.clone()), &bucket);
+            permissions.push(KeyPermission {
+                key: key.0.clone(),
+                bucket: bucket.name.to_string(),
+                owns: access == Access::Full,
+                reads: access.allows(Action::Read),
+                writes: access.allows(Action::Write),
+                in_policy: in_policy.contains(key),
+            });
+        }
+    }
+    Ok(permissions)
+}

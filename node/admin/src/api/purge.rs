@@ -1,0 +1,190 @@
+//! Removes a content-addressed bucket that does not allow deletion, together with its objects.
+//!
+//! No client can empty such a bucket, so this is the only way to free its space. Each request deletes one page of objects, and the
+//! last one deletes the bucket. The node keeps no state between requests.
+//!
+//! K2V items, or the reconciliation after a forced layout, would keep the bucket from being deleted. Each request checks for
+//! both before it changes anything, and the first one also checks that every shard has a quorum.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{ObjectKey, hex};
+use trellis_s3api::settings::consistency::Consistency;
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::settings::{Setting, Settings, SettingsChange};
+use trellis_s3api::store::items::{ItemStore, KeyRange};
+use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_store::ClusterStore;
+
+use super::actor::Actor;
+use super::{read, to_json};
+use crate::refusal::{Refused, refused};
+use crate::status::observer::Observer;
+
+/// Few enough objects that a request ends before the client's timeout, even between distant sites.
+const PAGE_OBJECTS: usize = 256;
+const CONCURRENT_DELETES: usize = 32;
+
+/// A request to delete the next page of a bucket's objects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PurgeRequest {
+    /// The ID of the bucket. It prevents a late request from purging a new bucket with the same name.
+    pub id: String,
+    /// The cursor of the previous response. Null or omitted in the first request.
+    pub cursor: Option<String>,
+}
+
+/// The progress of a purge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PurgePage {
+    /// The number of objects that this request deleted.
+    pub objects: u64,
+    /// The cursor for the next request. Null once the bucket is deleted.
+    pub cursor: Option<String>,
+}
+
+#[boxed]
+pub(super) async fn purge(
+    observer: &Observer,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    body: &[u8],
+) -> Result<Bytes, Refused> {
+    if !actor.is_operator() {
+        let message = "purging a bucket requires an operator key, or a token with the scope `all`";
+        return Err(refused(StatusCode::FORBIDDEN, message.to_owned()));
+    }
+    let PurgeRequest { id, cursor } = read(body)?;
+    let (store, name) = (observer.store(), &bucket.name);
+    if id != hex(&bucket.id.0) {
+        let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
+        return Err(refused(StatusCode::CONFLICT, message));
+    }
+    let settings = store.settings_now(bucket).await?;
+    if !settings.forbids_deletion() {
+        return Err(refused(StatusCode::CONFLICT, not_purgeable(name.as_str())));
+    }
+    let origin = Origin {
+        caller: bucket.owner.clone(),
+        invocation: None,
+    };
+    store.require_reconciled().await?;
+    require_no_items(store, bucket).await?;
+    if cursor.is_none() {
+        let available = store.require_all_shards(bucket).await;
+        available.map_err(|error| {
+            explained(
+                error.into(),
+                "a shard of the bucket is unavailable, so nothing was deleted",
+            )
+        })?;
+    }
+    stop_writes(store, &origin, bucket, &settings).await?;
+    let page = delete_page(store, &origin, bucket, cursor).await;
+    let state = "the bucket is partly purged, and its quota now rejects new objects";
+    Ok(to_json(&page.map_err(|error| explained(error.into(), state))?))
+}
+
+/// Prefixes the error with the state in which it leaves the bucket.
+fn explained(error: Refused, state: &str) -> Refused {
+    Refused {
+        message: format!("{state}: {}", error.message),
+        ..error
+    }
+}
+
+/// Deletes the objects that follow `cursor`, and the bucket after the last of them.
+async fn delete_page(
+    store: &ClusterStore,
+    origin: &Origin,
+    bucket: &BucketInfo,
+    cursor: Option<String>,
+) -> Result<PurgePage, StoreError> {
+    let scan = Scan {
+        prefix: String::new(),
+        from: cursor.map_or(Bound::Unbounded, Bound::Excluded),
+        limit: PAGE_OBJECTS,
+    };
+    let page = store.scan(bucket, scan).await?;
+    let keys: Vec<ObjectKey> = page.entries.into_iter().map(|entry| entry.key).collect();
+    let objects = keys.len() as u64;
+    let delete = |key| async move {
+        store
+            .delete_object(origin, bucket, &key, WriteCondition::default())
+            .await
+    };
+    let deletes = stream::iter(keys).map(delete).buffer_unordered(CONCURRENT_DELETES);
+    deletes.try_collect::<()>().await?;
+    let cursor = page.resume;
+    if cursor.is_none() {
+        store.delete_bucket(origin, bucket).await?;
+    }
+    Ok(PurgePage { objects, cursor })
+}
+
+/// Changes the settings for the purge, or leaves them unchanged if a K2V item is written before every node applies them.
+async fn stop_writes(
+    store: &ClusterStore,
+    origin: &Origin,
+    bucket: &BucketInfo,
+    settings: &Settings,
+) -> Result<(), Refused> {
+    // Local reads assume that objects never disappear, and new objects or items would keep the bucket from becoming empty.
+    let mut change = Consistency::default().change(settings);
+    let no_objects = Quota {
+        objects: Some(0),
+        bytes: None,
+    };
+    change.extend(no_objects.change());
+    let before = |setting: &Setting| (*setting, settings.get(*setting).map(str::to_owned));
+    let undo: SettingsChange = change.keys().map(before).collect();
+    if change == undo {
+        return Ok(());
+    }
+    store.change_settings(origin, bucket, change).await?;
+    store.wait_for_cached_settings().await;
+    let checked = require_no_items(store, bucket).await;
+    if checked.is_err() {
+        store.change_settings(origin, bucket, undo).await?;
+    }
+    checked
+}
+
+async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(), Refused> {
+    let mut range = KeyRange::default();
+    loop {
+        let page = store.read_index(bucket, &range, PAGE_OBJECTS).await?;
+        if let Some((partition, _)) = page.entries.first() {
+            let message = format!(
+                "bucket {} has K2V items, for example under the partition key {partition:?}, and cannot be deleted with \
+                 them; delete the items with a K2V client first",
+                bucket.name
+            );
+            return Err(refused(StatusCode::CONFLICT, message));
+        }
+        range.start = page.next;
+        if range.start.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The error for a bucket whose objects clients can delete.
+pub fn not_purgeable(bucket: &str) -> String {
+    format!(
+        "only a content-addressed bucket that does not allow deletion can be purged; empty {bucket} with an S3 client, \
+         then run `trellis bucket delete {bucket}`"
+    )
+}

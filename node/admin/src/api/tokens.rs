@@ -1,0 +1,230 @@
+//! Tokens for programs that use the admin API without an access key. The cluster keeps a hash of each, and knows when it ends.
+
+use blake2::{Blake2s256, Digest};
+use bytes::Bytes;
+use hyper::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::row::Blob;
+
+use super::to_json;
+use crate::refusal::{Refused, refused};
+use crate::status::observer::Observer;
+
+/// The kind of their entries in the cluster.
+const KIND: &str = "token";
+/// In front of every token, so that programs which look for secrets find it.
+const PREFIX: &str = "trellis";
+const SECRET_BYTES: usize = 24;
+const NAME_MAX_BYTES: usize = 64;
+const VALID_MAX_S: u64 = 10 * 366 * 86_400;
+
+/// The permissions of a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Scope {
+    /// Read-only access to the admin API.
+    Read,
+    /// Read-only access, plus managing all buckets, their permissions and their keys.
+    Buckets,
+    /// Full access, like an operator.
+    All,
+}
+
+/// A token, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Token"))]
+pub struct TokenSummary {
+    /// The name of the token.
+    pub name: String,
+    /// The permissions of the token.
+    pub scope: Scope,
+    /// The creation time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// The expiry time, in milliseconds since the Unix epoch.
+    pub ends_ms: u64,
+}
+
+/// A request to create a token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// The name of the token: 1 to 64 letters, digits, `-` and `_`.
+    pub name: String,
+    /// The permissions of the token.
+    pub scope: Scope,
+    /// The lifetime of the token in seconds, at most ten years.
+    pub valid_s: u64,
+}
+
+/// A token that was just created. Its secret is not shown again.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct TokenSecret {
+    /// The name of the token.
+    pub name: String,
+    /// The permissions of the token.
+    pub scope: Scope,
+    /// The expiry time, in milliseconds since the Unix epoch.
+    pub ends_ms: u64,
+    /// The value to send as `Authorization: Bearer …`.
+    pub token: String,
+}
+
+/// What the cluster keeps.
+#[derive(Serialize, Deserialize)]
+struct Kept {
+    hash: String,
+    scope: Scope,
+    created_ms: u64,
+    ends_ms: u64,
+}
+
+impl Scope {
+    /// Whether it covers a request.
+    pub(crate) fn covers(self, method: &Method, path: &str) -> bool {
+        match self {
+            Scope::All => true,
+            Scope::Read => *method == Method::GET,
+            Scope::Buckets => *method == Method::GET || path == "/v1/buckets" || path.starts_with("/v1/buckets/"),
+        }
+    }
+}
+
+impl Kept {
+    fn read(text: &[u8]) -> Option<Kept> {
+        serde_json::from_slice(text).ok()
+    }
+
+    fn summary(self, name: String) -> TokenSummary {
+        TokenSummary {
+            name,
+            scope: self.scope,
+            created_ms: self.created_ms,
+            ends_ms: self.ends_ms,
+        }
+    }
+}
+
+/// All tokens, also those that have ended.
+pub(crate) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
+    let entries = observer.store().entries(KIND).await?;
+    let tokens = entries
+        .into_iter()
+        .filter_map(|(name, text)| Some(Kept::read(&text)?.summary(name)));
+    Ok(to_json(&tokens.collect::<Vec<_>>()))
+}
+
+/// Makes a token; the place of one that has ended can be taken.
+pub(crate) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, Refused> {
+    let NewToken { name, scope, valid_s } = new;
+    if !is_name(&name) {
+        let rules = format!("the name of a token must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
+        return Err(refused(StatusCode::BAD_REQUEST, rules));
+    }
+    if !(1..=VALID_MAX_S).contains(&valid_s) {
+        let message = "the lifetime of a token must be between one second and ten years";
+        return Err(refused(StatusCode::BAD_REQUEST, message.to_owned()));
+    }
+    let (store, now_ms) = (observer.store(), observer.now_ms());
+    let before = store.entry(KIND, &name).await?;
+    let is_in_use = before
+        .as_ref()
+        .and_then(|before| Kept::read(&before.text))
+        .is_some_and(|kept| now_ms < kept.ends_ms);
+    let taken = || {
+        refused(
+            StatusCode::CONFLICT,
+            format!("the token {name} already exists; delete it first, or choose another name"),
+        )
+    };
+    if is_in_use {
+        return Err(taken());
+    }
+    let secret = observer.random_hex::<SECRET_BYTES>();
+    let ends_ms = now_ms + valid_s * 1000;
+    let kept = Kept {
+        hash: hash(&secret),
+        scope,
+        created_ms: now_ms,
+        ends_ms,
+    };
+    let text = Blob::from(&to_json(&kept)[..]);
+    let before = before.map(|before| before.made_by);
+    if !store.change_entry(KIND, &name, before, Some(text)).await? {
+        return Err(taken());
+    }
+    Ok(to_json(&TokenSecret {
+        token: format!("{PREFIX}.{name}.{secret}"),
+        name,
+        scope,
+        ends_ms,
+    }))
+}
+
+/// Deletes a token: it is refused from then on, by all nodes.
+pub(crate) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
+    let store = observer.store();
+    let none = || {
+        refused(
+            StatusCode::NOT_FOUND,
+            format!("there is no token {name}; run `trellis token list` to see the existing tokens"),
+        )
+    };
+    let before = store.entry(KIND, name).await?.ok_or_else(none)?;
+    if !store.change_entry(KIND, name, Some(before.made_by), None).await? {
+        let message = "the token was modified concurrently, so nothing was changed; retry the command";
+        return Err(refused(StatusCode::CONFLICT, message.to_owned()));
+    }
+    Ok(to_json(&()))
+}
+
+/// The token that a request carries, if it is one of ours and has not ended.
+pub(crate) async fn find(observer: &Observer, token: &str) -> Result<Option<TokenSummary>, StoreError> {
+    let parts: Vec<&str> = token.split('.').collect();
+    let [PREFIX, name, secret] = parts[..] else {
+        return Ok(None);
+    };
+    if !is_name(name) {
+        return Ok(None);
+    }
+    let entry = observer.store().entry(KIND, name).await?;
+    let kept = entry.and_then(|entry| Kept::read(&entry.text));
+    let good = kept.filter(|kept| kept.hash == hash(secret) && observer.now_ms() < kept.ends_ms);
+    Ok(good.map(|kept| kept.summary(name.to_owned())))
+}
+
+fn is_name(name: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_plain)
+}
+
+/// How long it takes to compare two hashes tells nothing of a secret that nobody can guess a part of.
+fn hash(secret: &str) -> String {
+    hex(&Blake2s256::digest(secret))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scope_covers_what_its_name_says() {
+        let covered = |scope: Scope| {
+            let requests = [
+                ("GET", "/v1/keys"),
+                ("POST", "/v1/buckets"),
+                ("DELETE", "/v1/buckets/photos"),
+                ("POST", "/v1/keys"),
+                ("POST", "/v1/bucketsful"),
+            ];
+            requests.map(|(method, path)| scope.covers(&method.parse().unwrap(), path))
+        };
+        assert_eq!(covered(Scope::Read), [true, false, false, false, false]);
+        assert_eq!(covered(Scope::Buckets), [true, true, true, false, false]);
+        assert_eq!(covered(Scope::All), [true; 5]);
+    }
+}

@@ -1,0 +1,187 @@
+//! The web console: static files, built into the program. Pages sign their requests in the browser, so that nothing here
+//! knows who is signed in.
+
+use std::sync::LazyLock;
+
+use blake2::digest::consts::U16;
+use blake2::{Blake2b, Digest};
+use bytes::Bytes;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH,
+    REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+};
+use hyper::{Response, StatusCode};
+
+/// Names of files below `files`, and what is in them.
+macro_rules! files {
+    ($($name:literal)*) => {
+        &[$(($name, include_bytes!(concat!("files/", $name)))),*]
+    };
+}
+
+const FILES: &[(&str, &[u8])] = files![
+    "addressing.js"
+    "archive.js"
+    "chart.js"
+    "console.css"
+    "copy.js"
+    "filetypes.js"
+    "health.js"
+    "icon.svg"
+    "index.html"
+    "k2v.js"
+    "listing.js"
+    "main.js"
+    "pages/aliases.js"
+    "pages/bucket.js"
+    "pages/buckets.js"
+    "pages/cluster.js"
+    "pages/consistency.js"
+    "pages/cors.js"
+    "pages/delete.js"
+    "pages/download.js"
+    "pages/entries.js"
+    "pages/files.js"
+    "pages/history.js"
+    "pages/item.js"
+    "pages/items.js"
+    "pages/keys.js"
+    "pages/lifecycle.js"
+    "pages/lock.js"
+    "pages/object.js"
+    "pages/objects.js"
+    "pages/overview.js"
+    "pages/preview.js"
+    "pages/replacement.js"
+    "pages/restore.js"
+    "pages/rules.js"
+    "pages/ruleset.js"
+    "pages/settings.js"
+    "pages/shards.js"
+    "pages/sharing.js"
+    "pages/signin.js"
+    "pages/staged.js"
+    "pages/templates.js"
+    "pages/traffic.js"
+    "pages/transfer.js"
+    "pages/uploads.js"
+    "pages/versioning.js"
+    "pages/website.js"
+    "pages/zones.js"
+    "ruleset.js"
+    "s3.js"
+    "selection.js"
+    "session.js"
+    "sign.js"
+    "text.js"
+    "transfer.js"
+    "ui.js"
+    "uploads.js"
+    "vendor/hooks.mjs"
+    "vendor/htm.mjs"
+    "vendor/licenses.txt"
+    "vendor/preact.mjs"
+    "vendor/sha256.mjs"
+    "vendor/zip.mjs"
+    "versions.js"
+];
+
+/// Nothing but what comes from this port is run, shown or asked, and no other page may show these.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
+     frame-src 'self'; connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+
+const HEADERS: [(HeaderName, &str); 5] = [
+    // Asked about each time, so that all files are of one version.
+    (CACHE_CONTROL, "no-cache"),
+    (CONTENT_SECURITY_POLICY, POLICY),
+    (REFERRER_POLICY, "no-referrer"),
+    (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (X_FRAME_OPTIONS, "DENY"),
+];
+
+/// The same for all files: it changes with any of them.
+static TAG: LazyLock<HeaderValue> = LazyLock::new(|| {
+    let mut hash = Blake2b::<U16>::new();
+    for (name, content) in FILES {
+        hash.update(name);
+        hash.update(content);
+    }
+    let tag = format!("\"{}\"", trellis_s3api::object::hex(&hash.finalize()));
+    HeaderValue::try_from(tag).expect("digits and quotes are valid in a header")
+});
+
+/// The file of the console with this path below `/console/`, if there is one; `headers` are those of the request.
+pub fn serve(path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
+    let path = if path.is_empty() { "index.html" } else { path };
+    let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
+    let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|known| {
+        let known = known.to_str().unwrap_or_default().split(',');
+        known
+            .map(|tag| tag.trim().trim_start_matches("W/"))
+            .any(|tag| *TAG == tag)
+    });
+    let mut response = Response::new(Bytes::from_static(if is_known { b"" } else { content }));
+    if is_known {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    }
+    let answer = response.headers_mut();
+    answer.insert(ETAG, TAG.clone());
+    answer.insert(CONTENT_TYPE, HeaderValue::from_static(kind(path)));
+    answer.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    Some(response)
+}
+
+fn kind(path: &str) -> &'static str {
+    match path.rsplit_once('.') {
+        Some((_, "html")) => "text/html; charset=utf-8",
+        Some((_, "css")) => "text/css; charset=utf-8",
+        Some((_, "svg")) => "image/svg+xml",
+        Some((_, "txt")) => "text/plain; charset=utf-8",
+        _ => "text/javascript; charset=utf-8",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::*;
+
+    fn names(folder: &Path, under: &str, found: &mut BTreeSet<String>) {
+        for entry in std::fs::read_dir(folder).unwrap() {
+            let entry = entry.unwrap();
+            let name = format!("{under}{}", entry.file_name().to_str().unwrap());
+            if entry.path().is_dir() {
+                names(&entry.path(), &format!("{name}/"), found);
+            } else {
+                found.insert(name);
+            }
+        }
+    }
+
+    #[test]
+    fn every_file_of_the_folder_is_in_the_program() {
+        let mut found = BTreeSet::new();
+        names(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
+            "",
+            &mut found,
+        );
+        let listed: BTreeSet<String> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
+        assert_eq!(found, listed);
+    }
+
+    #[test]
+    fn a_file_is_sent_once() {
+        let first = serve("", &HeaderMap::new()).unwrap();
+        assert_eq!(first.status(), StatusCode::OK);
+        assert!(first.body().starts_with(b"<!doctype html>"));
+        assert_eq!(first.headers()[CONTENT_TYPE], "text/html; charset=utf-8");
+        let known = format!("\"other\", W/{}", first.headers()[ETAG].to_str().unwrap());
+        let headers = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::try_from(known).unwrap())]);
+        let again = serve("index.html", &headers).unwrap();
+        assert_eq!((again.status(), again.body().len()), (StatusCode::NOT_MODIFIED, 0));
+        assert!(serve("../mod.rs", &headers).is_none());
+    }
+}

@@ -1,0 +1,189 @@
+//! What a node tells its operators, and what they tell it, is read as it was written: any of it, whether or not it makes
+//! sense. What is said of layouts is in `layout/encodings.rs`.
+
+use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
+use trellis_cluster::WorkerReport;
+use trellis_cluster::folder::NodeName;
+use trellis_env::choices::Choices;
+use trellis_env::choices::is_kept_as_json;
+use trellis_storage::FolderState;
+use trellis_store::{KeySummary, ShardReport};
+use trellis_strategies::any_value;
+use trellis_strategies::made;
+
+use crate::layout::Transition;
+use crate::status::LayoutStatus;
+use crate::status::copies::CopiesStatus;
+use crate::{
+    BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, NewBucket, NewKeyName,
+    NewKeyRights, NewNode, NewRight, NodeStatus, Refused, Status, StorageStatus,
+};
+
+pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
+    NodeStatus {
+        id: choices.any(),
+        role: choices.any(),
+        no_role: choices.any(),
+        zone: choices.any(),
+        capacity_bytes: choices.any(),
+        tags: choices.any(),
+        host: choices.any(),
+        name: choices.any(),
+        address: choices.any(),
+        state: choices.any(),
+        // Whole microseconds, as they are measured.
+        round_trip_ms: choices.any::<Option<u32>>().map(|us| f64::from(us) / 1e3),
+        last_heard_ms: choices.any(),
+        connections_lost: choices.any(),
+        problem: choices.any(),
+        differs: choices.any(),
+        answered_by: choices.any(),
+    }
+}
+
+fn storage(choices: &mut Choices) -> StorageStatus {
+    let how = |choices: &mut Choices| {
+        choices.one_of(|before, choices| match before {
+            None => Some(FolderState::InUse),
+            Some(FolderState::InUse) => Some(FolderState::ReadOnly(choices.any())),
+            Some(FolderState::ReadOnly(_)) => Some(FolderState::Away(choices.any())),
+            Some(FolderState::Away(_)) => Some(FolderState::Emptied(choices.any())),
+            Some(FolderState::Emptied(_)) => None,
+        })
+    };
+    let folder = |choices: &mut Choices| BlockFolderStatus {
+        path: choices.any(),
+        capacity_bytes: choices.any(),
+        used_bytes: choices.any(),
+        free_bytes: choices.any(),
+        how: how(choices),
+    };
+    StorageStatus {
+        start_counter: choices.any(),
+        commit_counter: choices.any(),
+        log_bytes: choices.any(),
+        index_bytes: choices.any(),
+        blocks_bytes: choices.any(),
+        block_folders: choices.some(folder),
+        free_bytes: choices.any(),
+        min_free_bytes: choices.any(),
+        taking: choices.any(),
+        returning: choices.any(),
+    }
+}
+
+fn layout(choices: &mut Choices) -> LayoutStatus {
+    LayoutStatus {
+        version: choices.any(),
+        oldest_active: choices.any(),
+        hash: choices.any(),
+        replication_factor: choices.any(),
+        partitions: choices.any(),
+        partitions_warning: choices.any(),
+        transition: choices.one_of(|before, choices| match before {
+            None => Some(Transition::Done),
+            Some(Transition::Done) => Some(Transition::Waiting { nodes: choices.any() }),
+            Some(Transition::Waiting { .. }) => Some(Transition::Copying { shares: choices.any() }),
+            Some(Transition::Copying { .. }) => Some(Transition::Moving),
+            Some(Transition::Moving) => None,
+        }),
+    }
+}
+
+pub fn status(choices: &mut Choices) -> Status {
+    Status {
+        version: choices.any(),
+        id: choices.any(),
+        data_folder: choices.any(),
+        uptime_seconds: choices.any(),
+        health: choices.any(),
+        layout: layout(choices),
+        nodes: choices.some(node),
+        storage: storage(choices),
+        copies: choices.any(),
+        overall: choices.any(),
+        verdict: choices.any(),
+        odd: choices.any(),
+        disks: choices.any(),
+        work: choices.any(),
+        moves: choices.any(),
+        warnings: choices.any(),
+        older_nodes: choices.any(),
+        uploads: choices.any(),
+        webhooks: choices.any(),
+        lost: choices.any(),
+        console: choices.any(),
+    }
+}
+
+fn new_node(choices: &mut Choices) -> NewNode {
+    NewNode {
+        id: NodeName::arbitrary(choices),
+        address: choices.any(),
+    }
+}
+
+proptest! {
+    #[test]
+    fn what_a_node_tells_of_itself_and_of_others_comes_back(
+        status in made(status),
+        copies in any_value::<CopiesStatus>(),
+        health in any_value::<HealthReport>(),
+        workers in any_value::<Vec<WorkerReport>>(),
+        cut in any::<usize>(),
+    ) {
+        is_kept_as_json(&status, cut);
+        is_kept_as_json(&copies, cut);
+        is_kept_as_json(&health, cut);
+        is_kept_as_json(&workers, cut);
+    }
+
+    #[test]
+    fn what_is_told_of_keys_and_buckets_comes_back(
+        keys in any_value::<Vec<KeySummary>>(),
+        buckets in any_value::<Vec<BucketSummary>>(),
+        shards in any_value::<ShardReport>(),
+        message in any_value::<String>(),
+        cut in any::<usize>(),
+    ) {
+        is_kept_as_json(&keys, cut);
+        is_kept_as_json(&buckets, cut);
+        is_kept_as_json(&shards, cut);
+        // Its status is that of the answer.
+        is_kept_as_json(&Refused { status: 0, message }, cut);
+    }
+
+    /// It is never printed for debugging, so it is compared here.
+    #[test]
+    fn the_secret_of_a_new_key_comes_back((id, name, secret) in any_value::<(String, String, String)>()) {
+        let key = KeySecret { id, name, secret };
+        let json = serde_json::to_string(&key).unwrap();
+        prop_assert!(serde_json::from_str::<KeySecret>(&json).unwrap() == key);
+    }
+
+    #[test]
+    fn a_new_key_is_asked_for_as_the_first_version_expects_it(name in any::<String>()) {
+        let asked = serde_json::to_value(NewKeyName { name: name.clone(), creates_buckets: true, operator: false }).unwrap();
+        prop_assert_eq!(asked, serde_json::json!({ "name": name }));
+    }
+
+    #[test]
+    fn what_operators_want_of_a_node_comes_back(
+        node in made(new_node),
+        forget in any_value::<ForgetNode>(),
+        forgotten in any_value::<ForgottenNode>(),
+        key in any_value::<NewKeyName>(),
+        bucket in any_value::<NewBucket>(),
+        right in any_value::<NewRight>(),
+        creates in any_value::<NewKeyRights>(),
+        cut in any::<usize>(),
+    ) {
+        is_kept_as_json(&node, cut);
+        is_kept_as_json(&forget, cut);
+        is_kept_as_json(&forgotten, cut);
+        is_kept_as_json(&key, cut);
+        is_kept_as_json(&bucket, cut);
+        is_kept_as_json(&right, cut);
+        is_kept_as_json(&creates, cut);
+    }
+}

@@ -1,0 +1,253 @@
+//! What is said about layouts, and what lies staged, is read as it was written: any of it, whether or not it makes sense.
+
+use proptest::prelude::{any, proptest};
+use trellis_cluster::folder::NodeName;
+use trellis_config::Redundancy;
+use trellis_env::choices::Choices;
+use trellis_env::choices::is_kept_as_json;
+use trellis_spec::layout::assign::ZoneRedundancy;
+use trellis_strategies::any_value;
+use trellis_strategies::made;
+
+use super::{
+    Applied, Apply, Change, Force, ForceReport, History, LayoutReport, NewRole, Preview, PreviewNode, Role, RoleReport,
+    Room, Staged, StagedNode, StagedReport, Stuck, TooSmall, VersionReport,
+};
+use crate::encodings::node;
+
+fn role(choices: &mut Choices) -> Role {
+    choices.one_of(|before, choices| match before {
+        None => Some(Role::Gateway),
+        Some(Role::Gateway) => Some(Role::Storage {
+            capacity_bytes: choices.any(),
+        }),
+        Some(Role::Storage { .. }) => Some(Role::Absent {
+            capacity_bytes: choices.any(),
+        }),
+        Some(Role::Absent { .. }) => None,
+    })
+}
+
+fn redundancy(choices: &mut Choices) -> Redundancy {
+    Redundancy(choices.any::<ZoneRedundancy>())
+}
+
+/// Or nothing.
+fn maybe<T>(choices: &mut Choices, of: impl Fn(&mut Choices) -> T) -> Option<T> {
+    choices.any::<bool>().then(|| of(choices))
+}
+
+fn change(choices: &mut Choices) -> Change {
+    choices.one_of(|before, choices| match before {
+        None => Some(Change::Assign {
+            node: choices.any(),
+            zone: choices.any(),
+            role: maybe(choices, role),
+            tags: choices.any(),
+        }),
+        Some(Change::Assign { .. }) => Some(Change::Remove { node: choices.any() }),
+        Some(Change::Remove { .. }) => Some(Change::Replace {
+            old: choices.any(),
+            new: choices.any(),
+        }),
+        Some(Change::Replace { .. }) => Some(Change::Config {
+            away: choices.any(),
+            replication_factor: choices.any(),
+            zone_redundancy: maybe(choices, redundancy),
+        }),
+        Some(Change::Config { .. }) => None,
+    })
+}
+
+fn staged(choices: &mut Choices) -> Staged {
+    let node = |choices: &mut Choices| {
+        choices.one_of(|before, choices| match before {
+            None => Some(StagedNode::Remove),
+            Some(StagedNode::Remove) => Some(StagedNode::Assign {
+                zone: choices.any(),
+                role: role(choices),
+                tags: choices.any(),
+            }),
+            Some(StagedNode::Assign { .. }) => None,
+        })
+    };
+    let nodes = choices.some(|choices| (NodeName::arbitrary(choices), node(choices)));
+    Staged {
+        away: choices.any(),
+        nodes: nodes.into_iter().collect(),
+        replication_factor: choices.any(),
+        zone_redundancy: maybe(choices, redundancy),
+    }
+}
+
+fn staged_report(choices: &mut Choices) -> StagedReport {
+    let new_role = |choices: &mut Choices| {
+        choices.one_of(|before, choices| match before {
+            None => Some(NewRole::Remove { id: choices.any() }),
+            Some(NewRole::Remove { .. }) => Some(NewRole::Assign {
+                id: choices.any(),
+                zone: choices.any(),
+                role: role(choices),
+                tags: choices.any(),
+            }),
+            Some(NewRole::Assign { .. }) => None,
+        })
+    };
+    StagedReport {
+        away: choices.any(),
+        nodes: choices.some(new_role),
+        replication_factor: choices.any(),
+        zone_redundancy: maybe(choices, redundancy),
+    }
+}
+
+pub fn layout(choices: &mut Choices) -> LayoutReport {
+    let role = |choices: &mut Choices| RoleReport {
+        id: choices.any(),
+        zone: choices.any(),
+        role: role(choices),
+        tags: choices.any(),
+        partitions: choices.any(),
+        shares_synced: choices.any(),
+        shares: choices.any(),
+        is_connected: choices.any(),
+    };
+    LayoutReport {
+        version: choices.any(),
+        hash: choices.any(),
+        epoch: choices.any(),
+        state: choices.any(),
+        active: choices.any(),
+        replication_factor: choices.any(),
+        zone_redundancy: redundancy(choices),
+        partitions: choices.any(),
+        partition_bytes: choices.any(),
+        usable_bytes: choices.any(),
+        placement: choices.any(),
+        shares_synced: choices.any(),
+        shares: choices.any(),
+        roles: choices.some(role),
+        nodes: choices.some(node),
+        staged: staged_report(choices),
+        moving: choices.any(),
+    }
+}
+
+fn stuck(choices: &mut Choices) -> Stuck {
+    Stuck {
+        partitions: choices.any(),
+        of: choices.any(),
+        away: choices.some(NodeName::arbitrary),
+    }
+}
+
+fn preview(choices: &mut Choices) -> Preview {
+    let too_small = |choices: &mut Choices| TooSmall {
+        id: NodeName::arbitrary(choices),
+        lacking_bytes: choices.any(),
+    };
+    let node = |choices: &mut Choices| PreviewNode {
+        id: choices.any(),
+        zone: choices.any(),
+        role: maybe(choices, role),
+        usable_bytes: choices.any(),
+        before: choices.any(),
+        after: choices.any(),
+        gains: choices.any(),
+        loses: choices.any(),
+        copies: choices.any(),
+    };
+    Preview {
+        hash: choices.any(),
+        stays: choices.any(),
+        version: choices.any(),
+        replication_factor: choices.any(),
+        replication_factor_before: choices.any(),
+        zone_redundancy: redundancy(choices),
+        usable_bytes_before: choices.any(),
+        usable_bytes_after: choices.any(),
+        moves: choices.any(),
+        copies: choices.any(),
+        seconds_while_serving: choices.any(),
+        bytes_to_move_at_most: choices.any(),
+        room: Room {
+            too_small: choices.some(too_small),
+            lacking_bytes_now: choices.any(),
+            uncounted: choices.any(),
+            is_known: choices.any(),
+        },
+        left: choices.any(),
+        nodes: choices.some(node),
+        zones: choices.any(),
+        follows: choices.any(),
+        partitions_warning: choices.any(),
+        not_connected: choices.any(),
+        left_out: choices.any(),
+        stuck: maybe(choices, stuck),
+    }
+}
+
+fn force_report(choices: &mut Choices) -> ForceReport {
+    ForceReport {
+        forced: choices.any(),
+        partitions: choices.any(),
+        electors: choices.any(),
+        electors_left: choices.any(),
+        preview: preview(choices),
+        losses: choices.any(),
+    }
+}
+
+fn history(choices: &mut Choices) -> History {
+    let version = |choices: &mut Choices| VersionReport {
+        version: choices.any(),
+        hash: choices.any(),
+        decided_ms: choices.any(),
+        retired_ms: choices.any(),
+        forced: choices.any(),
+        nodes: choices.any(),
+        replication_factor: choices.any(),
+        zone_redundancy: redundancy(choices),
+        partitions_active: choices.any(),
+        partitions: choices.any(),
+        shares_synced: choices.any(),
+        shares: choices.any(),
+    };
+    History {
+        versions: choices.some(version),
+        moving: choices.any(),
+        stuck: maybe(choices, stuck),
+    }
+}
+
+proptest! {
+    #[test]
+    fn what_is_told_of_layouts_comes_back(
+        layout in made(layout),
+        history in made(history),
+        preview in made(preview),
+        force in made(force_report),
+        applied in any_value::<Applied>(),
+        cut in any::<usize>(),
+    ) {
+        is_kept_as_json(&layout, cut);
+        is_kept_as_json(&history, cut);
+        is_kept_as_json(&preview, cut);
+        is_kept_as_json(&force, cut);
+        is_kept_as_json(&applied, cut);
+    }
+
+    #[test]
+    fn what_is_wanted_of_layouts_comes_back(
+        change in made(change),
+        staged in made(staged),
+        apply in any_value::<Apply>(),
+        force in any_value::<Force>(),
+        cut in any::<usize>(),
+    ) {
+        is_kept_as_json(&change, cut);
+        is_kept_as_json(&staged, cut);
+        is_kept_as_json(&apply, cut);
+        is_kept_as_json(&force, cut);
+    }
+}

@@ -1,0 +1,110 @@
+//! The usage and the shards of each bucket. Every node reports all buckets.
+
+use futures_util::future::join;
+use prometheus_client::encoding::EncodeLabelSet;
+use trellis_cluster::Usage;
+use trellis_store::{BucketMove, ShardMove};
+
+use super::gauges::Gauges;
+use crate::Observer;
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct Named {
+    bucket: String,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct InStage {
+    bucket: String,
+    stage: &'static str,
+}
+
+/// The figures of all buckets, by name.
+#[cfg_attr(test, derive(serde::Deserialize))]
+pub(super) struct BucketFigures {
+    /// A bucket is omitted if no replica reports its usage.
+    usage: Vec<(String, Usage)>,
+    shards: Vec<(String, u64)>,
+    moves: Vec<BucketMove>,
+}
+
+pub(super) async fn look(observer: &Observer) -> BucketFigures {
+    let store = observer.store();
+    let buckets = store.all_buckets().await.unwrap_or_default();
+    let (usage, moves) = join(store.usage(&buckets), store.shard_moves(&buckets)).await;
+    let usage = buckets
+        .iter()
+        .filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));
+    let shards = buckets.iter().map(|bucket| {
+        let count = store.cached_shard_map(bucket).shards().len();
+        (bucket.name.to_string(), count as u64)
+    });
+    BucketFigures {
+        usage: usage.collect(),
+        shards: shards.collect(),
+        moves,
+    }
+}
+
+pub(super) fn tell(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
+    register_usage(gauges, &buckets.usage);
+    register_shards(gauges, &buckets.shards, &buckets.moves);
+}
+
+fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {
+    let named = |bucket: &str| Named {
+        bucket: bucket.to_owned(),
+    };
+    let counts = shards.iter().map(|(bucket, count)| (named(bucket), *count));
+    gauges.each("bucket_shards", "Number of shards of a bucket", counts);
+    let stages = moves.iter().map(|BucketMove { bucket, moving }| {
+        let (bucket, stage) = (bucket.clone(), moving.stage.name());
+        (InStage { bucket, stage }, 1)
+    });
+    gauges.each(
+        "bucket_move_in_progress",
+        "1 for the stage of a move between shards",
+        stages,
+    );
+    let each = |figure: fn(&ShardMove) -> Option<u64>| {
+        moves
+            .iter()
+            .filter_map(move |one| Some((named(&one.bucket), figure(&one.moving)?)))
+    };
+    gauges.each(
+        "bucket_move_started_timestamp_seconds",
+        "Time at which the move started",
+        each(|moving| Some(moving.started_ms / 1000)),
+    );
+    gauges.each(
+        "bucket_move_estimated_bytes",
+        "Estimated size of the rows to move",
+        each(|moving| Some(moving.estimated_bytes)),
+    );
+    gauges.each(
+        "bucket_move_copied_bytes",
+        "Size of the rows that have arrived in the new shard",
+        each(|moving| moving.copied_bytes),
+    );
+}
+
+fn register_usage(gauges: &mut Gauges<'_>, buckets: &[(String, Usage)]) {
+    let each = |count: fn(&Usage) -> u64| {
+        buckets.iter().map(move |(name, usage)| {
+            let bucket = name.clone();
+            (Named { bucket }, count(usage))
+        })
+    };
+    gauges.each(
+        "bucket_objects",
+        "Number of objects in a bucket",
+        each(|usage| usage.objects),
+    );
+    gauges.each(
+        "bucket_bytes",
+        "Total size of the objects in a bucket",
+        each(|usage| usage.bytes),
+    );
+    let uploads = "Number of incomplete multipart uploads in a bucket";
+    gauges.each("bucket_unfinished_uploads", uploads, each(|usage| usage.uploads));
+}

@@ -1,0 +1,88 @@
+//! What is told to Prometheus, what the manual explains, and what rules and dashboard ask for are the same.
+
+use std::collections::BTreeSet;
+use std::iter::repeat_with;
+
+use trellis_env::choices::Choices;
+
+use super::*;
+use crate::encodings::status;
+use crate::layout::encodings::layout;
+
+const MANUAL: &str = include_str!("../../../../docs/reference/metrics.md");
+const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.yaml");
+const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
+
+/// The names of all numbers: nothing is left out of one of many nodes that nobody chose.
+fn told() -> BTreeSet<String> {
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut choices = Choices::of(repeat_with(|| random.u8(..)).take(1 << 20).collect());
+    let metrics = Metrics::new(Arc::default());
+    metrics.count(Served {
+        operation: "GetObject",
+        status: 200,
+        took: Duration::from_millis(3),
+        received_bytes: 1,
+        sent_bytes: 1,
+    });
+    let mut names = BTreeSet::new();
+    for _ in 0..50 {
+        let status = status(&mut choices);
+        let seen = Seen {
+            uptime: Duration::from_secs(status.uptime_seconds),
+            overall: status.overall,
+            health: choices.any(),
+            evidence: choices.any(),
+            data_folder: status.data_folder.into(),
+            storage: status.storage,
+            disks: choices.any(),
+            inodes: vec![("/data".to_owned(), Inodes { total: 900, free: 200 })],
+            uploads: status.uploads,
+            layout_version: status.layout.version,
+            layout: Some(layout(&mut choices)),
+            nodes: status.nodes,
+            workers: choices.any(),
+            buckets: choices.any(),
+            webhooks: status.webhooks,
+            slowed: choices.any(),
+            lifecycle: choices.any(),
+            certificates: certificates::CertificateFigures {
+                ending: choices.any(),
+                expiries: choices.any(),
+            },
+            corrupt_rows: choices.any(),
+        };
+        let text = metrics.text(&seen);
+        let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+        names.extend(types.filter_map(|line| Some(line.split(' ').next()?.to_owned())));
+    }
+    names
+}
+
+/// Words that are names of numbers, as far as they end like one of Prometheus.
+fn asked(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let names = words.filter(|word| ["trellis_", "process_"].iter().any(|start| word.starts_with(start)));
+    names.map(|name| name.strip_suffix("_bucket").unwrap_or(name)).collect()
+}
+
+#[test]
+fn every_number_is_explained_and_nobody_asks_for_another() {
+    let told = told();
+    let told: BTreeSet<&str> = told.iter().map(String::as_str).collect();
+    assert_eq!(asked(MANUAL), told, "docs/reference/metrics.md");
+    for (text, file) in [(ALERTS, "alerts.yaml"), (DASHBOARD, "dashboard.json")] {
+        let unknown: Vec<_> = asked(text).difference(&told).copied().collect();
+        assert!(unknown.is_empty(), "{file}: {unknown:?}");
+    }
+}
+
+#[test]
+fn every_alert_names_a_page_that_says_what_to_do() {
+    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let runbooks = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("runbook: "));
+    let pages = runbooks.map(|text| text.rsplit(' ').next().unwrap_or_default().trim_end_matches('"'));
+    let missing: Vec<&str> = pages.clone().filter(|page| !docs.join(page).is_file()).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+    assert_eq!(pages.count(), ALERTS.matches("- alert: ").count());
+}

@@ -1,0 +1,37 @@
+//! The overall verdict.
+
+use std::collections::BTreeMap;
+
+use prometheus_client::encoding::EncodeLabelSet;
+
+use super::gauges::Gauges;
+use crate::{Assessment, Verdict};
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct State {
+    state: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct Kind {
+    kind: String,
+}
+
+pub(super) fn register(gauges: &mut Gauges<'_>, overall: &Assessment) {
+    gauges.each(
+        "health_state",
+        "1 for the current verdict of this node: healthy, degraded or unavailable",
+        Verdict::ALL.map(|verdict| (State { state: verdict.name() }, (verdict == overall.state).into())),
+    );
+    let mut counts = BTreeMap::<String, u64>::new();
+    for problem in &overall.problems {
+        if let Ok(serde_json::Value::String(kind)) = serde_json::to_value(problem.kind) {
+            *counts.entry(kind).or_default() += 1;
+        }
+    }
+    gauges.each(
+        "health_problems",
+        "Number of problems behind the verdict, by kind",
+        counts.into_iter().map(|(kind, count)| (Kind { kind }, count)),
+    );
+}

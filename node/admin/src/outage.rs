@@ -1,0 +1,93 @@
+//! Access to diagnostics while access keys cannot be read from a quorum.
+//!
+//! Operators need the status most during an outage. The read-only routes in [`ROUTES`] therefore accept an operator key
+//! that this node knows locally: from its own replica or, if it stores none, from a recent request. Such a key may have been
+//! revoked while this node was cut off, so it grants nothing else.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hyper::Method;
+use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
+use trellis_store::KeySummary;
+
+use crate::status::observer::Observer;
+
+/// The routes that report only the state and the load of nodes and disks.
+const ROUTES: [&str; 4] = ["/v1/status", "/v1/layout", "/v1/nodes", "/v1/traffic"];
+/// How long a node without a replica of access keys accepts a key after it last verified it with a quorum.
+const VERIFIED_TTL: Duration = Duration::from_secs(3600);
+
+/// The operator keys that were recently verified with a quorum.
+#[derive(Default)]
+pub(crate) struct Operators(Mutex<BTreeMap<AccessKey, Verified>>);
+
+struct Verified {
+    key: KeySummary,
+    secret: Secret,
+    /// The node's uptime at the verification.
+    at: Duration,
+}
+
+/// Whether a request may be authenticated without a quorum.
+pub(crate) fn is_diagnostic(method: &Method, path: &str) -> bool {
+    method == Method::GET && ROUTES.contains(&path)
+}
+
+impl Operators {
+    /// Records the result of looking up a key with a quorum.
+    pub fn record(&self, id: &AccessKey, found: Option<(KeySummary, Secret)>, at: Duration) {
+        let mut verified = self.verified();
+        verified.retain(|known, verified| known != id && at.saturating_sub(verified.at) < VERIFIED_TTL);
+        if let Some((key, secret)) = found.filter(|(key, _)| key.operator) {
+            verified.insert(id.clone(), Verified { key, secret, at });
+        }
+    }
+
+    /// An operator key that has not expired, as far as this node knows.
+    pub fn find(&self, observer: &Observer, id: &AccessKey) -> Option<(KeySummary, Credential)> {
+        let replica = observer.store().stale_key(id);
+        let (key, secret) = replica.unwrap_or_else(|| self.recent(id, observer.uptime()))?;
+        let credential = Credential {
+            secret,
+            bucket_creation: BucketCreation::Denied,
+            rate: key.rate,
+        };
+        let is_expired = key.ends_ms.is_some_and(|ends_ms| observer.now_ms() >= ends_ms);
+        (key.operator && !is_expired).then_some((key, credential))
+    }
+
+    fn recent(&self, id: &AccessKey, now: Duration) -> Option<(KeySummary, Secret)> {
+        let verified = self.verified();
+        let found = verified.get(id)?;
+        (now.saturating_sub(found.at) < VERIFIED_TTL).then(|| (found.key.clone(), found.secret.clone()))
+    }
+
+    fn verified(&self) -> MutexGuard<'_, BTreeMap<AccessKey, Verified>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verified_key_is_kept_until_it_is_old_revoked_or_demoted() {
+        let (operators, id) = (Operators::default(), AccessKey("key".to_owned()));
+        let found = |operator: bool| {
+            let key = serde_json::json!({
+                "id": "key", "name": "", "created_ms": 0, "creates_buckets": true, "operator": operator,
+            });
+            Some((serde_json::from_value(key).unwrap(), Secret("secret".to_owned())))
+        };
+        for later in [None, found(false)] {
+            operators.record(&id, found(true), Duration::ZERO);
+            assert!(operators.recent(&id, VERIFIED_TTL / 2).is_some());
+            assert!(operators.recent(&id, VERIFIED_TTL).is_none());
+            operators.record(&id, later, Duration::ZERO);
+            assert!(operators.recent(&id, Duration::ZERO).is_none());
+        }
+    }
+}

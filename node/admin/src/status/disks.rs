@@ -1,0 +1,232 @@
+//! The disks of nodes: what this one tells of its own, and what operators see of all.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use trellis_cluster::{DiskHolds, DiskSeen, DiskState, LookAtDisks, Missing, Reason, Redundancy, Told};
+use trellis_env::Env;
+use trellis_spec::quorum::NodeId;
+use trellis_storage::{BlockFiles, DiskRows, FolderSeen, FolderState, Inodes, Room, Rows, StorageFault, Taking};
+
+use super::look::Look;
+use super::stalls::{Probes, touch};
+use super::{DisksTold, NodeDisks};
+
+/// How long a caller waits for disks that do not answer. Then it gets what they said last.
+const LOOK_WITHIN: Duration = Duration::from_secs(1);
+/// How often each disk is measured and probed in the background.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The disks of a running node. Other crates construct it, so its fields must not change.
+pub struct Disks {
+    /// The rows.
+    pub rows: Arc<DiskRows>,
+    /// The blocks.
+    pub blocks: Arc<BlockFiles>,
+    /// The data folder.
+    pub data: PathBuf,
+    /// The free space below which new data is rejected.
+    pub min_free_bytes: u64,
+}
+
+/// Reports the state of the disks without waiting for a client's write to fail.
+pub struct DiskMonitor {
+    env: Env,
+    disks: Arc<Disks>,
+    measured: Look<Vec<DiskSeen>>,
+    probes: Arc<Probes>,
+}
+
+impl DiskMonitor {
+    /// A monitor that detects stalls only while [`DiskMonitor::run`] is running.
+    pub fn new(env: &Env, disks: Disks) -> Arc<Self> {
+        Arc::new(DiskMonitor {
+            env: env.clone(),
+            disks: Arc::new(disks),
+            measured: Look::default(),
+            probes: Arc::default(),
+        })
+    }
+
+    /// The function with which the node reports its disks to peers.
+    pub fn reporter(self: &Arc<Self>) -> LookAtDisks {
+        let monitor = self.clone();
+        Arc::new(move || {
+            let monitor = monitor.clone();
+            Box::pin(async move { monitor.current().await })
+        })
+    }
+
+    /// Probes the disks, and logs when one fills up, stalls or recovers.
+    pub async fn run(self: Arc<Self>) {
+        let mut states = BTreeMap::new();
+        loop {
+            for disk in self.current().await {
+                // Nothing may be written to the mount point of a missing disk.
+                if !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly) {
+                    self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
+                }
+                let before = states.insert(disk.folder.clone(), disk.state);
+                log_change(&disk, before.unwrap_or(DiskState::InUse));
+            }
+            self.env.clock.sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    async fn current(&self) -> Vec<DiskSeen> {
+        let disks = self.disks.clone();
+        let measured = self.measured.look(&self.env, LOOK_WITHIN, move || disks.seen()).await;
+        let (mut disks, now) = (measured.unwrap_or_default(), self.env.clock.monotonic());
+        for disk in &mut disks {
+            if let Some(waited) = self.probes.stalled_for(&disk.folder, now) {
+                disk.state = DiskState::Stalled;
+                disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
+            }
+        }
+        disks
+    }
+}
+
+fn log_change(disk: &DiskSeen, before: DiskState) {
+    let directory = &disk.folder;
+    match (before, disk.state) {
+        _ if before == disk.state => {}
+        (_, DiskState::Stalled) => tracing::error!(directory, "disk is stalled: writes do not complete"),
+        (DiskState::Stalled, _) => tracing::info!(directory, "disk is no longer stalled"),
+        (DiskState::InUse, DiskState::NearlyFull | DiskState::Full) => {
+            let cause = disk.why.as_deref();
+            tracing::warn!(directory, cause, "disk has no free space for new data");
+        }
+        _ => {}
+    }
+}
+
+/// What the row store accepts with this much free space. The store itself notices a full disk only when it writes.
+pub(super) fn taking(rows: &DiskRows, free_bytes: Option<u64>) -> Taking {
+    let is_below = |room| free_bytes.is_some_and(|free| free < rows.least_free_bytes(room));
+    match rows.taking() {
+        _ if is_below(Room::Upkeep) => Taking::Nothing,
+        Taking::Everything if is_below(Room::New) => Taking::Upkeep,
+        taking @ (Taking::Everything | Taking::Upkeep | Taking::Nothing) => taking,
+    }
+}
+
+impl Disks {
+    /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not detect stalls.
+    pub fn look(self, env: &Env) -> LookAtDisks {
+        DiskMonitor::new(env, self).reporter()
+    }
+
+    /// Asks the file systems, so it blocks.
+    fn seen(&self) -> Vec<DiskSeen> {
+        let space = space(&self.data);
+        let (state, why) = self.data_state(space.map(|(_, free)| free));
+        let data = DiskSeen {
+            folder: self.data.display().to_string(),
+            holds: DiskHolds::Data,
+            size_bytes: space.map(|(size, _)| size),
+            free_bytes: space.map(|(_, free)| free.saturating_sub(self.min_free_bytes)),
+            state,
+            why,
+        };
+        // The default block directory is listed only if it has a problem or a file system of its own.
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let is_told = |folder: &FolderSeen| {
+            folder.capacity_bytes.is_some()
+                || folder.how != FolderState::InUse
+                || inodes(&folder.path).is_some_and(Inodes::are_exhausted)
+                || device(&folder.path) != device(&self.data)
+        };
+        let folders = self.blocks.folders().into_iter().filter(is_told);
+        [data].into_iter().chain(folders.map(of_blocks)).collect()
+    }
+
+    fn data_state(&self, free_bytes: Option<u64>) -> (DiskState, Option<String>) {
+        let is_read_only = statvfs(&self.data).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY));
+        if let Some(fault) = is_read_only.then_some(StorageFault::ReadOnly).or(self.rows.fault()) {
+            let state = match fault == StorageFault::ReadOnly {
+                true => DiskState::ReadOnly,
+                false => DiskState::Resting,
+            };
+            return (state, Some(fault.to_string()));
+        }
+        // The reserve is for the row store, which is in danger only when other files have used up much of it.
+        if let Some(inodes) = inodes(&self.data).filter(|inodes| inodes.free < Inodes::RESERVE / 2) {
+            return (DiskState::Full, Some(out_of_inodes(inodes)));
+        }
+        let state = match taking(&self.rows, free_bytes) {
+            Taking::Everything => DiskState::InUse,
+            Taking::Upkeep => DiskState::NearlyFull,
+            Taking::Nothing => DiskState::Full,
+        };
+        (state, None)
+    }
+}
+
+fn of_blocks(folder: FolderSeen) -> DiskSeen {
+    let (state, why) = match folder.how {
+        FolderState::InUse if folder.free_bytes == Some(0) => {
+            let exhausted = inodes(&folder.path).filter(|inodes| inodes.are_exhausted());
+            (DiskState::Full, exhausted.map(out_of_inodes))
+        }
+        FolderState::InUse => (DiskState::InUse, None),
+        FolderState::ReadOnly(why) => (DiskState::ReadOnly, Some(why)),
+        FolderState::Away(why) => (DiskState::Away, Some(why)),
+        FolderState::Emptied(why) => (DiskState::Resting, Some(why)),
+    };
+    DiskSeen {
+        // Of an empty mount point it would be the size of the disk below.
+        size_bytes: space(&folder.path)
+            .map(|(size, _)| size)
+            .filter(|_| folder.free_bytes.is_some()),
+        folder: folder.path.display().to_string(),
+        holds: DiskHolds::Blocks,
+        free_bytes: folder.free_bytes,
+        state,
+        why,
+    }
+}
+
+/// The inodes of a directory's file system, if it limits them. Blocks.
+pub(super) fn inodes(directory: &Path) -> Option<Inodes> {
+    Inodes::of(&statvfs(directory).ok()?)
+}
+
+fn out_of_inodes(Inodes { total, free }: Inodes) -> String {
+    format!("its file system is out of inodes ({free} of {total} are free)")
+}
+
+/// How large a file system is, and what this user may still write there.
+fn space(folder: &Path) -> Option<(u64, u64)> {
+    let found = statvfs(folder).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    Some((bytes(found.f_blocks), bytes(found.f_bavail)))
+}
+
+/// The disks of all nodes of the layout, as these told of them.
+pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
+    let of_node = |(node, told): (&NodeId, &Told)| {
+        let waiting = redundancy
+            .lacks
+            .iter()
+            .filter(|lack| lack.node == *node && lack.why == Reason::DiskFull);
+        NodeDisks {
+            id: name(*node),
+            told: match told {
+                Told::Condition(_) => DisksTold::Told,
+                Told::Unknown => DisksTold::OlderVersion,
+                Told::Nothing => DisksTold::NoAnswer,
+            },
+            disks: told
+                .condition()
+                .map_or_else(Vec::new, |condition| condition.disks.clone()),
+            waiting_partitions: waiting.clone().map(|lack| lack.partitions).sum(),
+            waiting: waiting.fold(Missing::default(), |sum, lack| sum.plus(lack.missing)),
+        }
+    };
+    redundancy.conditions.iter().map(of_node).collect()
+}

@@ -1,0 +1,475 @@
+//! What the admin API says, in the very types that travel.
+
+mod bucket;
+pub(crate) mod clock;
+pub mod copies;
+mod descriptors;
+pub(crate) mod disks;
+pub(crate) mod health;
+pub(crate) mod look;
+pub(crate) mod no_role;
+pub(crate) mod nodes;
+pub(crate) mod observer;
+pub(crate) mod odd;
+pub(crate) mod stalls;
+pub(crate) mod storage;
+pub(crate) mod survey;
+pub(crate) mod transition;
+pub(crate) mod uploads;
+pub(crate) mod verdict;
+pub(crate) mod warnings;
+pub(crate) mod workers;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::events::WebhookStatus;
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{DiskSeen, LostObjects, Missing, WorkSeen};
+use trellis_spec::layout::assign::Role;
+use trellis_storage::{FolderState, Taking};
+use trellis_store::{BucketMove, RightChange};
+
+pub use bucket::BucketSummary;
+use copies::CopiesStatus;
+use no_role::NoRole;
+use odd::{Odd, Shared};
+use uploads::UploadsStatus;
+use verdict::Assessment;
+pub use verdict::Overall;
+
+/// The status of a node and its view of the cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Status {
+    /// The version of Trellis.
+    pub version: String,
+    /// The node ID.
+    pub id: String,
+    /// The path of the data directory.
+    pub data_folder: String,
+    /// The time since the process started.
+    pub uptime_seconds: u64,
+    /// The result of `/health`, with the reason.
+    pub health: HealthStatus,
+    /// The latest layout that the node knows.
+    pub layout: LayoutStatus,
+    /// All nodes of that layout, including this one, and all known nodes without a role.
+    pub nodes: Vec<NodeStatus>,
+    /// Whether all acknowledged writes are fully replicated.
+    pub copies: CopiesStatus,
+    /// The storage of this node.
+    pub storage: StorageStatus,
+    /// Whether the cluster is healthy, degraded or unavailable, and why.
+    #[serde(default)]
+    pub overall: Assessment,
+    /// The state of `overall`, under its older names.
+    #[serde(default)]
+    pub verdict: Overall,
+    /// The setting in which this node differs from the other nodes, if that prevents them from connecting.
+    #[serde(default)]
+    pub odd: Option<Odd>,
+    /// The disks of all nodes of the layout.
+    #[serde(default)]
+    pub disks: Vec<NodeDisks>,
+    /// The long-running background work on the nodes of the layout.
+    #[serde(default)]
+    pub work: Vec<NodeWork>,
+    /// The moves between shards that are in progress. Null if the node cannot list the buckets promptly.
+    #[serde(default)]
+    pub moves: Option<Vec<BucketMove>>,
+    /// Conditions on this node that need an operator's attention.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The incomplete multipart uploads. Null until the node has counted them.
+    #[serde(default)]
+    pub uploads: Option<UploadsStatus>,
+    /// The webhook queues of this node.
+    #[serde(default)]
+    pub webhooks: Vec<WebhookStatus>,
+    /// The nodes that run an older version. Data formats that they cannot read are not used until they are upgraded.
+    #[serde(default)]
+    pub older_nodes: Vec<String>,
+    /// The first objects that have a block of which no replica remains. Null if there are none.
+    #[serde(default)]
+    pub lost: Option<LostObjects>,
+    /// The address of this node's console and admin API. Null if the node serves only the local socket.
+    #[serde(default)]
+    pub console: Option<String>,
+}
+
+/// The disks of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeDisks {
+    /// The node ID.
+    pub id: String,
+    /// Whether the node reported its disks.
+    pub told: DisksTold,
+    /// The reported disks.
+    pub disks: Vec<DiskSeen>,
+    /// The number of partitions whose replication to the node is waiting for free space.
+    pub waiting_partitions: u64,
+    /// The amount of data that is waiting for free space.
+    pub waiting: Missing,
+}
+
+/// The long-running background work on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeWork {
+    /// The node ID.
+    pub id: String,
+    /// The progress of each running worker.
+    pub work: Vec<WorkSeen>,
+}
+
+/// Whether a node reported its disks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DiskReportState"))]
+#[serde(rename_all = "kebab-case")]
+pub enum DisksTold {
+    /// The node reported its disks.
+    Told,
+    /// The node runs an older version that cannot report them.
+    OlderVersion,
+    /// The node did not respond in time.
+    NoAnswer,
+}
+
+/// Whether the node can serve requests, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct HealthStatus {
+    /// Whether the node can serve requests.
+    pub state: HealthState,
+    /// A human-readable explanation.
+    pub reason: String,
+}
+
+/// Whether the node can serve requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum HealthState {
+    /// `/health` returns 200.
+    Well,
+    /// `/health` returns 503.
+    Unwell,
+}
+
+/// A summary of a layout.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LayoutStatus {
+    /// The layout version.
+    pub version: u64,
+    /// The oldest layout version that some partition still needs. Equal to `version` when no data is being migrated.
+    pub oldest_active: u64,
+    /// The hash of the layout, which is the same on all nodes.
+    pub hash: String,
+    /// The number of replicas of each partition.
+    pub replication_factor: u8,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// A warning if there are too few partitions for the storage nodes. It does not affect the verdict.
+    #[serde(default)]
+    pub partitions_warning: Option<String>,
+    /// The state of the migration to this layout.
+    #[serde(default)]
+    pub transition: transition::Transition,
+}
+
+/// A node, as seen by the node that handles the request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Node"))]
+pub struct NodeStatus {
+    /// The node ID.
+    pub id: String,
+    /// The role of the node in the layout.
+    pub role: NodeRole,
+    /// The reason why the node has no role. Null if it has one.
+    pub no_role: Option<NoRole>,
+    /// The zone of the node. Empty if the node has no role.
+    pub zone: String,
+    /// The capacity that the layout assigns to the node; 0 for a gateway.
+    pub capacity_bytes: u64,
+    /// Free-form labels.
+    pub tags: Vec<String>,
+    /// The host name of the node, once it is known.
+    pub host: Option<String>,
+    /// The display name: the zone, plus the host name if several nodes share the zone.
+    #[serde(default)]
+    pub name: String,
+    /// The address used to connect to the node. Null for the local node, and while the address is unknown.
+    pub address: Option<String>,
+    /// The state of the connection to the node.
+    pub state: LinkState,
+    /// The round-trip time of a small message.
+    pub round_trip_ms: Option<f64>,
+    /// The time since data was last received from the node.
+    pub last_heard_ms: Option<u64>,
+    /// The number of times that a connection to the node was lost.
+    pub connections_lost: u64,
+    /// The reason why the node is not connected.
+    pub problem: Option<String>,
+    /// The cluster-wide setting in which the two nodes differ, if that prevents the connection.
+    #[serde(default)]
+    pub differs: Option<Shared>,
+    /// The ID of a different node that responds at this node's address. Only a prefix if that node is unknown.
+    #[serde(default)]
+    pub answered_by: Option<String>,
+}
+
+/// The role of a node in the layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeRole {
+    /// The node stores partitions.
+    Storage,
+    /// The node serves clients and stores no data.
+    Gateway,
+    /// The node was offline when the layout was created, and stores no data until another layout is applied.
+    Absent,
+    /// The node is in no layout.
+    None,
+}
+
+impl NodeRole {
+    /// That of a member.
+    pub fn of(role: Role) -> Self {
+        match role {
+            Role::Storage { .. } => NodeRole::Storage,
+            Role::Gateway => NodeRole::Gateway,
+            Role::Absent { .. } => NodeRole::Absent,
+        }
+    }
+}
+
+/// The state of the connection to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectionState"))]
+#[serde(rename_all = "kebab-case")]
+pub enum LinkState {
+    /// The node is the local node.
+    ThisNode,
+    /// Both connections are established.
+    Connected,
+    /// The first connection attempt is in progress.
+    Connecting,
+    /// A connection was lost and will be re-established.
+    Lost,
+    /// The last connection attempt failed and will be retried.
+    Failing,
+    /// No connection is attempted because the address of the node is unknown.
+    NoAddress,
+}
+
+/// The storage of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StorageStatus {
+    /// The number of times that the data directory was opened, including by this process.
+    pub start_counter: u64,
+    /// The latest position in the commit log when the data directory was opened.
+    pub commit_counter: u64,
+    /// The size of the commit log, which holds rows and small objects.
+    pub log_bytes: u64,
+    /// The size of the row index.
+    pub index_bytes: u64,
+    /// The size of the blocks on all available disks.
+    pub blocks_bytes: u64,
+    /// The block directories.
+    pub block_folders: Vec<BlockFolderStatus>,
+    /// The free disk space that is available to the node's user.
+    pub free_bytes: u64,
+    /// The node rejects new data when the free space is below this threshold.
+    pub min_free_bytes: u64,
+    /// The writes that the node currently accepts, given its free space.
+    #[cfg_attr(test, schemars(with = "crate::schemas::WriteAdmission"))]
+    pub taking: Taking,
+    /// The reclaimable space, if there is any.
+    #[serde(default)]
+    pub returning: Option<ReturningSpace>,
+}
+
+/// The space of deleted or overwritten data, which is reclaimed automatically.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReclaimableSpace"))]
+pub struct ReturningSpace {
+    /// The estimated amount of reclaimable space.
+    pub bytes: u64,
+    /// The estimated number of seconds until all of the space is reclaimed.
+    pub all_in_s: u64,
+    /// The estimated number of seconds until the node accepts new data again. Null if it accepts new data now, or if
+    /// the reclaimable space is not enough.
+    pub writes_in_s: Option<u64>,
+}
+
+/// A directory that stores blocks, possibly on a dedicated disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BlockDirectory"))]
+pub struct BlockFolderStatus {
+    /// The path of the directory.
+    pub path: String,
+    /// The configured capacity. Null for the block directory inside the data directory.
+    pub capacity_bytes: Option<u64>,
+    /// The size of the files in the directory. Null while the directory is unavailable.
+    pub used_bytes: Option<u64>,
+    /// The free space on its file system, excluding the reserve. Null while the directory is unavailable.
+    pub free_bytes: Option<u64>,
+    /// The state of the directory.
+    #[serde(flatten)]
+    pub how: FolderState,
+}
+
+/// The permissions in a bucket of an access key other than the owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Right"))]
+pub struct RightSummary {
+    /// The access key ID.
+    pub key: String,
+    /// The name of the access key.
+    pub name: String,
+    /// Whether the key may write and delete objects, in addition to reading and listing them.
+    pub writes: bool,
+}
+
+/// A change to the permissions of an access key in a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewRight {
+    /// The ID or unique name of the access key, or `*` for everyone.
+    pub key: String,
+    /// The change to apply.
+    pub change: RightChange,
+}
+
+/// An additional name for a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewAlias {
+    /// The alias, which must be a valid bucket name.
+    pub alias: String,
+}
+
+/// A request to create a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewBucket {
+    /// The name of the bucket.
+    pub name: String,
+    /// The ID or unique name of the access key that will own the bucket.
+    pub owner: String,
+    /// Whether every key must end in the SHA-256 of its object. This cannot be changed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub content_addressed: bool,
+    /// Whether objects can be deleted from the content-addressed bucket. This cannot be changed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_delete: bool,
+}
+
+/// A request to create an access key that can use only one bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewBucketKey {
+    /// The name of the access key.
+    pub name: String,
+    /// Whether the key may write and delete objects, in addition to reading and listing them.
+    #[serde(default)]
+    pub writes: bool,
+}
+
+/// A node and the address at which it can be reached.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewNode {
+    /// The node ID, as printed by `trellis node id`.
+    pub id: NodeName,
+    /// The address, as `HOST:PORT`.
+    pub address: String,
+}
+
+/// A request to create an invitation for new nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewInvitation {
+    /// The number of nodes that can join with the invitation.
+    pub machines: u32,
+    /// The lifetime of the invitation, in seconds.
+    pub valid_s: u64,
+}
+
+/// An invitation for new nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Invitation"))]
+pub struct Printed {
+    /// The argument for `trellis join`.
+    pub invitation: String,
+}
+
+/// A request to create an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NewKey"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyName {
+    /// The name of the access key.
+    pub name: String,
+    /// Whether the key may create buckets; true if omitted. The first version of Trellis rejects this field.
+    #[serde(default = "yes", skip_serializing_if = "is_so")]
+    pub creates_buckets: bool,
+    /// Whether the key has full access to the admin API; false if omitted.
+    #[serde(default, skip_serializing_if = "is_not_so")]
+    pub operator: bool,
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn is_so(said: &bool) -> bool {
+    *said
+}
+
+fn is_not_so(said: &bool) -> bool {
+    !said
+}
+
+/// A change to the global permissions of an access key. At least one field is required.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyRights"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyRights {
+    /// Whether the key may create buckets. Unchanged if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creates_buckets: Option<bool>,
+    /// Whether the key has full access to the admin API. Unchanged if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator: Option<bool>,
+}
+
+/// The expiry of an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyEnd"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyEnd {
+    /// The number of seconds from now until the key expires. If null or omitted, the key never expires.
+    pub after_s: Option<u64>,
+}
+
+/// An access key that was just created or rotated. Its secret is not shown again.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeySecret {
+    /// The access key ID.
+    pub id: String,
+    /// The name of the access key.
+    pub name: String,
+    /// The secret access key.
+    pub secret: String,
+}

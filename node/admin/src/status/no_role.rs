@@ -1,0 +1,184 @@
+//! Why a node that runs stores nothing, and what its operator can do about it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{Layouts, Standing};
+use trellis_env::Env;
+use trellis_spec::layout::assign::Role;
+use trellis_spec::layout::{Knowledge, Layout, Member, keeps_for_good};
+use trellis_spec::quorum::NodeId;
+
+/// How long after news of layouts the log is told: the node that tells of them may also say that this node must not
+/// serve, and often there are more.
+const TELL_AFTER: Duration = Duration::from_secs(2);
+
+/// The reason why a node that is not a gateway has no partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NoRoleReason"))]
+#[serde(rename_all = "kebab-case")]
+pub enum NoRole {
+    /// The node has never been in a layout.
+    New,
+    /// The node was offline when the current layout was created.
+    LeftOut,
+    /// The node was removed, but a layout in which it stores data is still active.
+    Leaving,
+    /// The node was removed and is no longer needed.
+    Removed,
+    /// The node was removed or left out, and may hold data that was lost when a layout was forced.
+    Kept,
+    /// The node was declared lost, and can never have a role again.
+    Lost,
+}
+
+impl NoRole {
+    /// Why the newest layout gives a node nothing to do; nothing if it does.
+    pub fn of(knowledge: &Knowledge, node: NodeId) -> Option<Self> {
+        let is_member = |layout: &Layout| layout.member(node).is_some();
+        let is_left_out = |member: &Member| matches!(member.role, Role::Absent { .. });
+        if let Some(newest) = knowledge.newest()
+            && newest.member(node).is_some_and(is_left_out)
+        {
+            let is_kept = newest
+                .partitions()
+                .any(|partition| keeps_for_good(knowledge, node, partition));
+            return Some(if is_kept { NoRole::Kept } else { NoRole::LeftOut });
+        }
+        let newest = knowledge.newest().filter(|newest| !is_member(newest))?;
+        let is_needed = |partition| {
+            let mut active = knowledge.since(knowledge.view(partition).lo);
+            active.any(|layout| layout.holds(node, partition))
+        };
+        let is_kept = |partition| keeps_for_good(knowledge, node, partition);
+        Some(if knowledge.lost().contains(&node) {
+            NoRole::Lost
+        } else if !knowledge.newest_first().any(is_member) {
+            NoRole::New
+        } else if newest.partitions().any(is_needed) {
+            NoRole::Leaving
+        } else if newest.partitions().any(is_kept) {
+            NoRole::Kept
+        } else {
+            NoRole::Removed
+        })
+    }
+
+    /// What that means for the node `id`, and what to do next. Follows a word for the node; `options` are those that
+    /// commands need.
+    pub fn advice(self, id: &str, options: &str) -> String {
+        let assign = format!("trellis layout assign {id} --zone ZONE --capacity SIZE{options}");
+        match self {
+            NoRole::New => format!("has no role yet; to assign one, run: {assign}"),
+            NoRole::LeftOut => format!(
+                "was left out of the layout while it was offline, and other nodes store its data. Once it is back \
+                 and `trellis layout history{options}` shows no migration in progress, restore its role: trellis \
+                 layout apply{options}"
+            ),
+            NoRole::Leaving => format!(
+                "was removed from the layout, but is needed until its data has been migrated: keep it running until \
+                 `trellis layout history{options}` shows no migration in progress"
+            ),
+            NoRole::Removed => format!(
+                "was removed from the layout and no longer stores data for the cluster: once `trellis \
+                 status{options}` shows that all replicas are in sync, stop it and delete its directories. To add it \
+                 again, run: {assign}"
+            ),
+            // While it runs, it goes on deleting blocks that no row names any more, also where the row was lost.
+            NoRole::Kept => {
+                "is no longer in the layout, but may hold data that was lost when a layout was forced: stop it and \
+                 keep its directories; see docs/operate/disaster-recovery.md"
+                    .to_owned()
+            }
+            NoRole::Lost => {
+                "was declared lost: stop it; it can rejoin only as a new node with an empty data directory".to_owned()
+            }
+        }
+    }
+}
+
+/// Says in the log, once, that this node was removed, and what to do next. That it was declared lost is said elsewhere.
+pub async fn tell_removal(env: Env, standing: Arc<Standing>, layouts: Arc<Layouts>, me: NodeName) {
+    let (mut changes, mut told) = (layouts.changes(), None);
+    loop {
+        env.clock.sleep(TELL_AFTER).await;
+        // Who came back with an older copy of its disk was told what to do, and must not be taken in again.
+        let why = NoRole::of(&layouts.now().peer.knowledge, me.id()).filter(|_| standing.refused().is_none());
+        if let Some(news @ (NoRole::LeftOut | NoRole::Leaving | NoRole::Removed | NoRole::Kept)) =
+            why.filter(|_| why != told)
+        {
+            tracing::warn!("this node {}", news.advice(&me.to_string(), ""));
+        }
+        told = why;
+        changes.changed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::{BTreeMap, BTreeSet};
+    use trellis_spec::layout::{Forced, Member, Partition, View, initial, successor};
+
+    fn member(id: u8) -> Member {
+        Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40)
+    }
+
+    #[test]
+    fn a_removed_node_is_told_from_a_new_one_and_from_one_that_is_still_needed() {
+        let [one, two, three, stranger] = [1, 2, 3, 4].map(member);
+        let first = initial(vec![one.clone(), two, three], 2, 8).unwrap();
+        let mut wanted = first.wanted();
+        wanted.members.retain(|member| member.id != one.id);
+        let second = successor(&first, wanted, BTreeMap::new()).unwrap();
+        let mut knowledge = Knowledge::of(first.clone());
+        assert_eq!(NoRole::of(&knowledge, one.id), None);
+        assert_eq!(NoRole::of(&knowledge, stranger.id), Some(NoRole::New));
+
+        let (lo, hi) = (second.version, second.version);
+        knowledge.learn(second).unwrap();
+        assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Leaving));
+        for partition in first.partitions() {
+            knowledge.hear(partition, View { lo, hi });
+        }
+        assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Removed));
+        assert_eq!(NoRole::of(&knowledge, stranger.id), Some(NoRole::New));
+    }
+
+    #[test]
+    fn a_removed_node_keeps_its_folders_if_a_force_may_have_cost_something_that_it_held() {
+        let first = initial([1, 2, 3].map(member).to_vec(), 2, 8).unwrap();
+        let gone = member(1).id;
+        let mut wanted = first.wanted();
+        wanted.members.retain(|member| member.id != gone);
+        let second = successor(&first, wanted, BTreeMap::new()).unwrap();
+        let third = successor(&second, second.wanted(), BTreeMap::new()).unwrap();
+        let (lo, hi) = (third.version, third.version);
+        let after_doubt = |doubtful: Partition| {
+            let forced = Forced {
+                doubtful: BTreeSet::from([doubtful]),
+                ..Forced::default()
+            };
+            let forced = Layout {
+                forced: Some(forced),
+                ..third.clone()
+            };
+            let mut knowledge = Knowledge::of(first.clone());
+            for layout in [second.clone(), forced] {
+                knowledge.learn(layout).unwrap();
+            }
+            for partition in first.partitions() {
+                knowledge.hear(partition, View { lo, hi });
+            }
+            NoRole::of(&knowledge, gone)
+        };
+        let any = |is_held: bool| {
+            let held = |partition: &Partition| first.holds(gone, *partition) == is_held;
+            first.partitions().find(held).unwrap()
+        };
+        assert_eq!(after_doubt(any(false)), Some(NoRole::Removed));
+        assert_eq!(after_doubt(any(true)), Some(NoRole::Kept));
+    }
+}

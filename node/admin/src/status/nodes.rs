@@ -1,0 +1,277 @@
+//! The other nodes as this one sees them.
+
+use std::collections::BTreeMap;
+
+use trellis_cluster::folder::NodeName;
+use trellis_config::membership::{Contact, Known};
+use trellis_link::{LaneState, LaneStatus, PeerId, PeerStatus};
+use trellis_spec::layout::{Knowledge, Member};
+
+use super::no_role::NoRole;
+use super::odd::Shared;
+use super::{LinkState, NodeRole, NodeStatus};
+
+/// What to do about a node that is not dialed.
+const NO_ADDRESS: &str = "its address is unknown: start it so that it announces its address, or run `trellis node connect \
+                          ID@HOST:PORT`";
+
+/// Enough of an id to tell nodes apart.
+const ID_DIGITS: usize = 16;
+
+/// A node that a layout names, or that is known otherwise.
+struct ListedNode<'a> {
+    name: NodeName,
+    member: Option<&'a Member>,
+    host: Option<String>,
+    /// How it is for all that is known without the links.
+    state: LinkState,
+}
+
+/// The nodes of the newest layout by zone, then those without a role.
+pub(crate) fn nodes(knowledge: &Knowledge, known: &[Known], mine: &Contact, peers: &[PeerStatus]) -> Vec<NodeStatus> {
+    let Some(newest) = knowledge.newest() else {
+        return Vec::new();
+    };
+    let mut found: BTreeMap<NodeName, ListedNode<'_>> = BTreeMap::new();
+    let of = |name, state, host| ListedNode {
+        name,
+        member: None,
+        host,
+        state,
+    };
+    found.insert(mine.name, of(mine.name, LinkState::ThisNode, Some(mine.host.clone())));
+    found.extend(known.iter().map(|known| {
+        let state = match known.addresses.is_empty() {
+            true => LinkState::NoAddress,
+            false => LinkState::Connecting,
+        };
+        (known.name, of(known.name, state, known.host.clone()))
+    }));
+    for member in &newest.members {
+        let name = NodeName::of(member);
+        let entry = found
+            .entry(name)
+            .or_insert_with(|| of(name, LinkState::NoAddress, None));
+        entry.member = Some(member);
+    }
+    let names: BTreeMap<PeerId, NodeName> = found.keys().map(|name| (name.key, *name)).collect();
+    let peers: BTreeMap<PeerId, &PeerStatus> = peers.iter().map(|status| (status.peer, status)).collect();
+    let status = |found: ListedNode<'_>| {
+        let peer = peers.get(&found.name.key).copied();
+        let no_role = NoRole::of(knowledge, found.name.id());
+        let answered_by = peer.and_then(|peer| peer.taken.as_ref()).map(|taken| {
+            let name = names.get(&taken.by).map(NodeName::to_string);
+            name.unwrap_or_else(|| taken.by.to_string())
+        });
+        NodeStatus {
+            answered_by,
+            ..node_status(found, no_role, peer)
+        }
+    };
+    let mut nodes: Vec<NodeStatus> = found.into_values().map(status).collect();
+    let rank = |node: &NodeStatus| (node.role == NodeRole::None, node.zone.clone(), node.id.clone());
+    nodes.sort_by_cached_key(rank);
+    let called = self::names(&nodes);
+    for (node, name) in nodes.iter_mut().zip(called) {
+        node.name = name.unwrap_or_default();
+    }
+    let moved: Vec<Option<String>> = nodes.iter().map(|node| elsewhere(node, &nodes, "")).collect();
+    for (node, moved) in nodes.iter_mut().zip(moved) {
+        node.problem = moved.or(node.problem.take());
+    }
+    nodes
+}
+
+/// What to say of a node at whose address another one answers, and what to do about it; `options` are those that commands need.
+pub fn elsewhere(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
+    let other = node.answered_by.as_ref()?;
+    let is_free = nodes
+        .iter()
+        .any(|node| node.id == *other && node.role == NodeRole::None);
+    let [id, new] = [&node.id, other].map(|id| id.get(..ID_DIGITS).unwrap_or(id));
+    let next = match (node.role, node.no_role) {
+        (NodeRole::None, Some(NoRole::Leaving)) => format!(
+            "If it was replaced, run `trellis node forget {id}{options}` once `trellis layout history{options}` \
+             shows no migration in progress"
+        ),
+        (NodeRole::None, _) => format!("If it was replaced, run: trellis node forget {id}{options}"),
+        _ if is_free => format!("To make that node its replacement, run: trellis node replace {id} {new}{options}"),
+        _ => format!(
+            "Start it so that it announces its address or, if it has failed permanently, run: trellis layout remove {id}{options}"
+        ),
+    };
+    let address = node.address.as_deref().unwrap_or("its address");
+    Some(format!(
+        "node {id} is no longer at {address}: node {new} responds there. {next}"
+    ))
+}
+
+fn node_status(found: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
+    let mut status = NodeStatus {
+        id: found.name.to_string(),
+        role: found.member.map_or(NodeRole::None, |member| NodeRole::of(member.role)),
+        no_role,
+        zone: found.member.map_or_else(String::new, |member| member.zone.clone()),
+        capacity_bytes: found.member.map_or(0, |member| member.role.capacity_bytes()),
+        name: String::new(),
+        tags: found.member.map_or_else(Vec::new, |member| member.tags.clone()),
+        host: found.host,
+        address: peer.and_then(|peer| {
+            let taken = peer.taken.as_ref().map(|taken| taken.address.clone());
+            taken.or_else(|| peer.address.clone())
+        }),
+        state: found.state,
+        round_trip_ms: None,
+        last_heard_ms: None,
+        connections_lost: 0,
+        problem: (found.state == LinkState::NoAddress).then(|| NO_ADDRESS.to_owned()),
+        differs: None,
+        answered_by: None,
+    };
+    if let Some(peer) = peer {
+        let lanes = [&peer.control, &peer.bulk];
+        status.state = lanes
+            .iter()
+            .map(|lane| link_state(&lane.state))
+            .fold(LinkState::Connected, worse);
+        status.round_trip_ms = peer.round_trip.map(|time| (time.as_secs_f64() * 1e6).round() / 1e3);
+        status.last_heard_ms = lanes.iter().filter_map(|lane| silence(lane)).min();
+        status.connections_lost = lanes.iter().map(|lane| lost(lane)).sum();
+        status.problem = lanes.iter().find_map(|lane| problem(lane));
+        status.differs = lanes.iter().find_map(|lane| differs(lane));
+    }
+    status
+}
+
+fn link_state(state: &LaneState) -> LinkState {
+    match state {
+        LaneState::Connecting => LinkState::Connecting,
+        LaneState::Connected { .. } => LinkState::Connected,
+        LaneState::Lost => LinkState::Lost,
+        LaneState::Failing(_) => LinkState::Failing,
+        LaneState::NoAddress => LinkState::NoAddress,
+    }
+}
+
+/// What to show when the two connections to a node fare differently.
+fn worse(a: LinkState, b: LinkState) -> LinkState {
+    let rank = |state: &LinkState| match state {
+        LinkState::ThisNode => 0,
+        LinkState::Connected => 1,
+        LinkState::Connecting => 2,
+        LinkState::Lost => 3,
+        LinkState::Failing => 4,
+        LinkState::NoAddress => 5,
+    };
+    std::cmp::max_by_key(a, b, rank)
+}
+
+fn silence(lane: &LaneStatus) -> Option<u64> {
+    match &lane.state {
+        LaneState::Connected { silence } => u64::try_from(silence.as_millis()).ok(),
+        LaneState::Connecting | LaneState::Lost | LaneState::Failing(_) | LaneState::NoAddress => None,
+    }
+}
+
+fn lost(lane: &LaneStatus) -> u64 {
+    match &lane.state {
+        LaneState::Connected { .. } => lane.connections.saturating_sub(1),
+        LaneState::Connecting | LaneState::Lost | LaneState::Failing(_) | LaneState::NoAddress => lane.connections,
+    }
+}
+
+fn problem(lane: &LaneStatus) -> Option<String> {
+    match &lane.state {
+        LaneState::Failing(failure) => Some(failure.to_string()),
+        LaneState::NoAddress => Some(NO_ADDRESS.to_owned()),
+        LaneState::Connecting | LaneState::Connected { .. } | LaneState::Lost => None,
+    }
+}
+
+fn differs(lane: &LaneStatus) -> Option<Shared> {
+    match &lane.state {
+        LaneState::Failing(failure) => Shared::of(failure),
+        LaneState::Connecting | LaneState::Connected { .. } | LaneState::Lost | LaneState::NoAddress => None,
+    }
+}
+
+/// What tells each node from all others: its zone, or that with its machine where several share a zone; without a role its
+/// machine. Nothing where that is not enough.
+pub fn names(nodes: &[NodeStatus]) -> Vec<Option<String>> {
+    // The longer name is for those that share the shorter one.
+    let names: Vec<[Option<String>; 2]> = nodes.iter().map(candidates).collect();
+    let is_alone = |name: &&String| names.iter().flatten().flatten().filter(|other| other == name).count() == 1;
+    names
+        .iter()
+        .map(|names| names.iter().flatten().find(is_alone).cloned())
+        .collect()
+}
+
+fn candidates(node: &NodeStatus) -> [Option<String>; 2] {
+    match node.role {
+        NodeRole::None => [node.host.clone(), None],
+        NodeRole::Storage | NodeRole::Gateway | NodeRole::Absent => {
+            let machine = node.host.as_ref().map(|host| format!("{}/{host}", node.zone));
+            [Some(node.zone.clone()), machine]
+        }
+    }
+}
+
+/// The nodes that are meant by a beginning of their ids, or else by their name, a tag, or the name of their machine.
+pub fn called<'n>(nodes: &'n [NodeStatus], wanted: &str) -> Vec<&'n NodeStatus> {
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let by_id: Vec<&NodeStatus> = nodes.iter().filter(|node| node.id.starts_with(wanted)).collect();
+    if !by_id.is_empty() {
+        return by_id;
+    }
+    let is_called = |node: &&NodeStatus| {
+        let is_tagged = node.tags.iter().any(|tag| tag == wanted);
+        is_tagged || node.name == wanted || node.host.as_deref() == Some(wanted)
+    };
+    nodes.iter().filter(is_called).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_connections_the_worse_one_is_shown() {
+        assert_eq!(worse(LinkState::Connected, LinkState::Failing), LinkState::Failing);
+        assert_eq!(worse(LinkState::Lost, LinkState::Connected), LinkState::Lost);
+    }
+
+    #[test]
+    fn of_a_node_without_an_address_it_is_said_that_it_has_none() {
+        let name = |node: u8| NodeName {
+            key: PeerId([node; 32]),
+            disk: [node; 16],
+        };
+        let lane = LaneStatus {
+            state: LaneState::NoAddress,
+            connections: 0,
+        };
+        let peer = PeerStatus {
+            peer: name(2).key,
+            address: None,
+            taken: None,
+            round_trip: None,
+            control: lane.clone(),
+            bulk: lane,
+        };
+        let found = || ListedNode {
+            name: name(2),
+            member: None,
+            host: None,
+            state: LinkState::NoAddress,
+        };
+        for peer in [Some(&peer), None] {
+            let status = node_status(found(), Some(NoRole::New), peer);
+            assert_eq!((status.state, status.address), (LinkState::NoAddress, None));
+            let problem = status.problem.unwrap();
+            assert!(problem.contains("trellis node connect ID@HOST:PORT"), "{problem}");
+        }
+    }
+}

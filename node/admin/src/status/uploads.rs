@@ -1,0 +1,30 @@
+//! What uploads hold that nobody finished, as operators are told.
+
+use serde::{Deserialize, Serialize};
+use trellis_store::ClusterStore;
+
+/// The incomplete multipart uploads whose rows this node stores, as of its last background scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UploadsStatus {
+    /// The number of incomplete uploads.
+    pub unfinished: u64,
+    /// The total size of their parts, before replication.
+    pub bytes: u64,
+    /// The age of the oldest upload. Null if there is none.
+    pub oldest_seconds: Option<u64>,
+    /// The time since the scan.
+    pub seen_seconds_ago: u64,
+}
+
+/// What the store saw last; nothing before its first look.
+pub fn status(store: &ClusterStore, now_ms: u64) -> Option<UploadsStatus> {
+    let seen = store.unfinished_uploads()?;
+    let since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
+    Some(UploadsStatus {
+        unfinished: seen.count,
+        bytes: seen.bytes,
+        oldest_seconds: seen.oldest_ms.map(since),
+        seen_seconds_ago: since(seen.seen_ms),
+    })
+}

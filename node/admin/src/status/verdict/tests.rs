@@ -1,0 +1,117 @@
+use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
+use serde_json::{Value, json};
+use trellis_strategies::made;
+
+use super::*;
+
+fn missing() -> Value {
+    let none = json!({"rows": 0, "blocks": 0, "bytes": 0});
+    json!({"at_least": none, "at_most": none, "uncounted": 0})
+}
+
+/// A healthy cluster of the nodes `a`, `b` and `c`, with one partition.
+fn healthy() -> Status {
+    let node = |id: &str, state: &str| {
+        json!({
+            "id": id, "role": "storage", "zone": id, "capacity_bytes": 1, "tags": [], "state": state, "connections_lost": 0,
+        })
+    };
+    let disks = |id: &str| {
+        json!({
+            "id": id, "told": "told", "waiting_partitions": 0, "waiting": missing(),
+            "disks": [{"folder": "/data", "holds": "data", "state": "in-use"}],
+        })
+    };
+    let status = json!({
+        "version": "", "id": "a", "data_folder": "/data", "uptime_seconds": 1,
+        "health": {"state": "well", "reason": "ok"},
+        "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1},
+        "nodes": [node("a", "this-node"), node("b", "connected"), node("c", "connected")],
+        "disks": [disks("a"), disks("b"), disks("c")],
+        "copies": {
+            "state": "full", "partitions": 2, "partitions_below": 0, "partitions_outdated": 0, "worst_missing": 0,
+            "missing": missing(), "lacks": [], "below": [], "nodes": [],
+        },
+        "storage": {
+            "start_counter": 1, "commit_counter": 1, "log_bytes": 0, "index_bytes": 0, "blocks_bytes": 0,
+            "block_folders": [], "free_bytes": 0, "min_free_bytes": 0, "taking": "everything",
+        },
+    });
+    serde_json::from_value(status).unwrap()
+}
+
+/// Marks the rows and blocks of these nodes as incomplete.
+fn set_lacks(status: &mut Status, lacks: &[(&str, Reason)]) {
+    let entry = |(id, reason): &(&str, Reason)| {
+        json!({
+            "id": id, "partitions": 2, "why": reason.in_first_words(), "reason": reason, "missing": missing(),
+            "cannot_reach": [],
+        })
+    };
+    let entries: Vec<Value> = lacks.iter().map(entry).collect();
+    let below = [(0, "rows"), (1, "blocks")];
+    let below = below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": entries}));
+    status.copies.below = serde_json::from_value(json!(below)).unwrap();
+    status.copies.lacks = serde_json::from_value(json!(entries)).unwrap();
+}
+
+fn assess(status: &Status) -> (Verdict, Vec<String>) {
+    let Assessment { state, problems } = Assessment::of(status);
+    (state, problems.into_iter().map(|problem| problem.summary).collect())
+}
+
+#[test]
+fn replicas_that_are_only_unverified_are_healthy() {
+    let mut status = healthy();
+    assert_eq!(assess(&status), (Verdict::Healthy, vec![]));
+    set_lacks(&mut status, &[("b", Reason::Starting), ("c", Reason::Outdated)]);
+    assert_eq!(assess(&status), (Verdict::Healthy, vec![]));
+}
+
+#[test]
+fn unreachable_node_is_reported_once_and_degrades_the_cluster() {
+    let mut status = healthy();
+    status.nodes[2].state = LinkState::Failing;
+    set_lacks(&mut status, &[("c", Reason::Away)]);
+    let expected = vec!["node c is unreachable".to_owned()];
+    assert_eq!(assess(&status), (Verdict::Degraded, expected));
+    status.health.state = HealthState::Unwell;
+    assert_eq!(assess(&status).0, Verdict::Unavailable);
+}
+
+#[test]
+fn full_disk_is_reported_once_for_each_node() {
+    let mut status = healthy();
+    status.storage.taking = Taking::Nothing;
+    status.disks[0].disks[0].state = DiskState::Full;
+    status.disks[1].disks[0].state = DiskState::Full;
+    let expected = ["a", "b"].map(|id| format!("disk /data of node {id} is full"));
+    assert_eq!(assess(&status), (Verdict::Degraded, expected.to_vec()));
+}
+
+#[test]
+fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
+    let mut status = healthy();
+    status.disks[1].disks[0].state = DiskState::Stalled;
+    set_lacks(&mut status, &[("b", Reason::DiskStalled)]);
+    let expected = vec!["disk /data of node b is stalled".to_owned()];
+    assert_eq!(assess(&status), (Verdict::Degraded, expected));
+    set_lacks(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Away)]);
+    let (state, summaries) = assess(&status);
+    assert_eq!(state, Verdict::Unavailable);
+    assert!(summaries[0].starts_with("1 of 1 partitions cannot accept writes"));
+}
+
+proptest! {
+    #[test]
+    fn nothing_that_is_reported_as_wrong_is_healthy(status in made(crate::encodings::status)) {
+        let Assessment { state, problems } = Assessment::of(&status);
+        prop_assert_eq!(state == Verdict::Healthy, problems.is_empty());
+        let mut quiet = healthy();
+        quiet.warnings = status.warnings;
+        prop_assert_eq!(Assessment::of(&quiet).problems.len(), quiet.warnings.len());
+        quiet.warnings.clear();
+        quiet.copies.lacks = status.copies.lacks;
+        prop_assert!(quiet.copies.is_nothing_known_to_be_missing() || Overall::of(&quiet) == Overall::Ailing);
+    }
+}

@@ -1,0 +1,71 @@
+//! The scrub of K2V items, and the repair of their corrupt rows.
+
+use std::collections::BTreeSet;
+
+use trellis_env::boxed;
+use trellis_env::tags::table::{ITEM_VALUES, ITEM_VECTORS};
+use trellis_spec::layout::Partition;
+use trellis_spec::row::RowKey;
+
+use crate::common::keyspace::epoch_of;
+use crate::coordinator::Coordinator;
+use crate::coordinator::items::ItemClient;
+use crate::coordinator::routing::place::Spread;
+use crate::replica::digest::BETWEEN_STEPS;
+use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
+
+/// Audits all items of a partition and repairs what it can. Returns whether anything was damaged.
+#[boxed]
+pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, Refused> {
+    let (mut found_damage, mut is_first) = (false, true);
+    loop {
+        let audited = coordinator
+            .replica
+            .audit_items(context(coordinator, partition), is_first)?;
+        found_damage |= audited.found_damage || !audited.incomplete.is_empty();
+        for key in &audited.incomplete {
+            restore_values(coordinator, partition, key).await?;
+        }
+        if audited.is_finished {
+            return Ok(found_damage);
+        }
+        is_first = false;
+        coordinator.replica.rest(BETWEEN_STEPS).await;
+    }
+}
+
+/// Repairs a row that the store lists as corrupt, if it belongs to an item table. `audited` has the partitions that were
+/// audited since the row was listed.
+pub(super) async fn repair_row(coordinator: &Coordinator, stored: &[u8], audited: &mut BTreeSet<Partition>) {
+    let replica = &coordinator.replica;
+    let table = stored.first().copied().filter(|table| ITEM_TABLES.contains(table));
+    let epoch = epoch_of(stored).filter(|epoch| replica.epoch(epoch.partition) == Some(*epoch));
+    let (Some(table), Some(epoch)) = (table, epoch) else {
+        return;
+    };
+    let partition = epoch.partition;
+    let repaired = match (table, split_value_key(stored)) {
+        (ITEM_VALUES, Some((key, _))) => restore_values(coordinator, partition, &key.to_vec()).await,
+        (ITEM_VECTORS, _) => replica.restore_vector(context(coordinator, partition), stored),
+        _ if audited.insert(partition) => audit(coordinator, partition).await.map(drop),
+        _ => Ok(()),
+    };
+    match repaired {
+        Ok(()) => replica.repairs().repair_now([partition]),
+        Err(error) => tracing::debug!(%error, "cannot repair a corrupt row of an item; it will be retried"),
+    }
+}
+
+/// Reads an item from a quorum, and stores the content that this replica has lost. An item that cannot be read is left for
+/// the next attempt.
+async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<(), Refused> {
+    let Ok(siblings) = ItemClient::new(coordinator).read(key).await else {
+        return Ok(());
+    };
+    (coordinator.replica).restore_values(context(coordinator, partition), key, siblings.values().to_vec())
+}
+
+fn context(coordinator: &Coordinator, partition: Partition) -> RequestContext {
+    coordinator.place_of(partition, Spread::Majorities).sync_context()
+}

@@ -1,0 +1,63 @@
+//! Restores corrupt block references. Only the key is left, which names the block and the version, but not their owner.
+
+use std::time::Duration;
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::derived;
+use trellis_spec::digest::leaves::Extent;
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{Verdict, Vote};
+use trellis_spec::row::{BlockName, VersionId};
+
+use crate::common::keyspace::CellsError;
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::Spread;
+
+/// Copies the reference from another replica. If none has it, and those that replied are a majority with this one, the reference
+/// is replaced by one that keeps the block permanently.
+#[boxed]
+pub(super) async fn restore(
+    coordinator: &Coordinator,
+    partition: Partition,
+    block: BlockName,
+    version: VersionId,
+) -> Result<(), CellsError> {
+    let (place, keeper) = (
+        coordinator.place_of(partition, Spread::Majorities),
+        coordinator.replica.keeper(),
+    );
+    let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+    let before = VersionId(u128::from_be_bytes(version.0).saturating_sub(1).to_be_bytes());
+    let mut replied = vec![coordinator.me()];
+    for node in coordinator.nearest_first(place.sets.members()) {
+        if node == coordinator.me() {
+            continue;
+        }
+        let pull = Call::PullReferences {
+            extent: Extent::Everything,
+            after: Some((block, before)),
+            limit: 1,
+        };
+        let pulled = coordinator.call_member(&place, node, Lane::Bulk, pull);
+        let Ok((Answer::References { found, .. }, _)) = coordinator.env.timeout(timeout, pulled).await else {
+            continue;
+        };
+        match found.first().map(|pulled| &pulled.reference) {
+            Some(copy) if (copy.block, copy.version) == (block, version) => {
+                return keeper.restore_reference(partition, copy).await;
+            }
+            Some(_) | None => replied.push(node),
+        }
+    }
+    let vote = |node| if replied.contains(&node) { Vote::Yes } else { Vote::Open };
+    if place.sets.verdict(vote) == Verdict::Reached
+        && let Some(permanent) = derived::reference::<NodeRules>(block, version)
+    {
+        tracing::warn!(%block, "no replica has a copy of a corrupt block reference; the block is kept permanently");
+        keeper.restore_reference(partition, &permanent).await?;
+    }
+    Ok(())
+}

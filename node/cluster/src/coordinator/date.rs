@@ -1,0 +1,174 @@
+//! The coordinator's use of the [date](trellis_spec::date): stamps, due dates, and rows with ballots from the future.
+
+use std::time::Duration;
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::date::{Trust, deadline_extension_us};
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{Verdict, Vote};
+use trellis_spec::register::{Fetch, Purpose, Reply, Request, WriteMode};
+use trellis_spec::row::Address;
+use trellis_spec::stamp::{Issuer, Stamp};
+
+use super::quorum::poll::Told;
+use super::rows::operations::ClusterError;
+use super::{Coordinator, new_incarnation};
+use crate::inventory::workers::Worker;
+
+/// For this long after a replica has reported a ballot from the future, writes with a deadline first query their row.
+const PROBE_PERIOD: Duration = Duration::from_secs(3600);
+/// The interval at which a paused worker checks the clock.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Coordinator {
+    /// The time by which an irreversible action is due. Such a decision must never use the wall clock or a stamp.
+    pub fn due_us(&self) -> u64 {
+        self.replica.dates().due_us
+    }
+
+    /// The creation time of new data.
+    pub fn creation_us(&self) -> u64 {
+        self.replica.dates().creation_us
+    }
+
+    /// The latest time of a stamp that a right clock may have issued.
+    pub fn latest_us(&self) -> u64 {
+        self.creation_us().saturating_add(self.lead_max_us())
+    }
+
+    /// Half of the skew that replicas accept, so that they still accept a stamp when this clock is ahead of theirs.
+    fn lead_max_us(&self) -> u64 {
+        self.limits.clock_skew_max_ms.saturating_mul(1000) / 2
+    }
+
+    /// Whether a time is later than any deadline that a right clock can have set.
+    pub fn is_far_ahead(&self, time_us: u64) -> bool {
+        let valid_us = self.limits.upload_valid_s.saturating_mul(1_000_000);
+        time_us.saturating_sub(self.latest_us()) > valid_us.saturating_add(self.lead_max_us().saturating_mul(4))
+    }
+
+    /// A stamp that was never issued, above `above`, and where clocks agree above everything that was accepted here.
+    ///
+    /// An issuer that is further ahead than replicas accept is replaced by a new incarnation, as in a restart. Otherwise, one row
+    /// with a ballot from the future, or a clock that was corrected, would keep this node from writing all other rows.
+    pub fn stamp(&self, above: Stamp) -> Stamp {
+        let (now_us, lead_us) = (self.replica.dates().stamp_us, self.lead_max_us());
+        let latest_us = now_us.saturating_add(lead_us);
+        let mut issuer = self.issuer();
+        let is_needed = above.time >= latest_us && above.time.saturating_add(lead_us) >= issuer.last_us();
+        if issuer.last_us() >= latest_us && !is_needed {
+            *issuer = Issuer::new(new_incarnation(&self.env));
+        }
+        issuer.issue(now_us.max(self.replica.greatest_us().min(latest_us)), above)
+    }
+
+    /// The first stamp of an unconditional write. A strict write gets no second stamp, so once this node has seen a ballot from
+    /// the future, it queries the row and starts above its ballot.
+    pub(super) async fn first_stamp(&self, row: &Address) -> Stamp {
+        let is_strict = self.limits.unconditional_writes == WriteMode::Strict;
+        if !is_strict || !self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
+            return self.stamp(Stamp::ZERO);
+        }
+        self.stamp(match self.probe_extension_us(row).await {
+            0 => Stamp::ZERO,
+            extension_us => Stamp::new(self.latest_us().saturating_add(extension_us), 0),
+        })
+    }
+
+    /// Fails unless this node's clock may be used for a write.
+    pub async fn check_clock(&self) -> Result<(), ClusterError> {
+        if self.replica.dates().trust.allows_writes() {
+            return Ok(());
+        }
+        match self.await_trust().await {
+            Trust::Confirmed | Trust::Retained | Trust::Jumped { .. } => Ok(()),
+            Trust::Unknown => Err(ClusterError::Unreached),
+            Trust::Disputed | Trust::Outvoted(_) => Err(ClusterError::Clock),
+        }
+    }
+
+    #[boxed]
+    async fn await_trust(&self) -> Trust {
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        match self.replica.standing().filter(|standing| !standing.is_refused()) {
+            Some(standing) => standing.clock().await_trust(timeout).await,
+            None => self.replica.dates().trust,
+        }
+    }
+
+    /// Whether a worker that deletes by date may run now. If not, the worker is reported as paused.
+    #[boxed]
+    pub(crate) async fn may_expire(&self, worker: Worker) -> bool {
+        let mut trust = self.replica.dates().trust;
+        if trust == Trust::Unknown {
+            trust = self.await_trust().await;
+        }
+        let why = match trust {
+            Trust::Confirmed | Trust::Retained => return true,
+            Trust::Unknown => "too few nodes are reachable to confirm this node's clock",
+            Trust::Disputed | Trust::Outvoted(_) => "this node's clock is out of sync with its peers",
+            Trust::Jumped { .. } => "this node's clock has jumped; `trellis status` shows the next step",
+        };
+        self.replica.repairs().workers.pause(&self.env, worker, why.to_owned());
+        false
+    }
+
+    /// Returns when a worker that deletes by date may run.
+    pub async fn pause_until_date_known(&self, worker: Worker) {
+        while !self.may_expire(worker).await {
+            self.env.clock.sleep(PAUSE_POLL_INTERVAL).await;
+        }
+        self.replica.repairs().workers.unpause(worker);
+    }
+
+    /// How much later than usual the deadline for writing this row must be. It is zero unless the row has a ballot from the
+    /// future. The other replicas are queried only if this node has seen such a ballot, so most writes need no round trip.
+    pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
+        let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), self.local_bound(row).time);
+        match local_us > 0 || self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
+            true => self.probe_extension_us(row).await.max(local_us),
+            false => 0,
+        }
+    }
+
+    /// The greatest stamp that this node's replica of a row rejects.
+    fn local_bound(&self, row: &Address) -> Stamp {
+        let Ok(Some(cell)) = self.local_row(row, Fetch::Head) else {
+            return Stamp::ZERO;
+        };
+        let epoch = self.replica.epoch(self.place_at(row).partition);
+        let floor = epoch.and_then(|epoch| self.replica.cells().floor(epoch).ok()?.value);
+        cell.promised.max(cell.reports(floor.unwrap_or_default()))
+    }
+
+    /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes nothing,
+    /// and its rejection reports the promise and the purge watermark, which a read omits.
+    #[boxed]
+    pub async fn probe_extension_us<'a>(&'a self, row: &'a Address) -> u64 {
+        let place = self.place_at(row);
+        let probe = || Call::Row {
+            key: row.key.clone(),
+            gate: None,
+            request: Request::Prepare {
+                ballot: Stamp::ZERO,
+                purpose: Purpose::Settle,
+            },
+        };
+        let bound = |answer: Answer| {
+            let Answer::Row { reply, .. } = answer else { return None };
+            self.observe(&reply);
+            let Reply::Nack { seen } = reply else { return Some(0) };
+            Some(seen.time)
+        };
+        let is_quorum = |told: &Told<u64>| {
+            let vote = |node| told.get(&node).map_or(Vote::Open, |_| Vote::Yes);
+            place.sets.verdict(vote) == Verdict::Reached
+        };
+        let calls = place.sets.members().into_iter().map(|node| (node, probe()));
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        let bounds = self.poll(&place, Lane::Control, calls, timeout, bound, is_quorum).await;
+        deadline_extension_us::<NodeRules>(self.latest_us(), bounds.into_values().max().unwrap_or(0))
+    }
+}

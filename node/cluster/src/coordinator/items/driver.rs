@@ -1,0 +1,277 @@
+//! Runs a state machine of [`trellis_spec::causal`] against the replicas of a partition.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::Boxed;
+use trellis_link::{Lane, SINCE_ITEM_CALLS};
+use trellis_spec::causal::{Input, Request, Step};
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::NodeId;
+
+use super::listeners::Subscription;
+use crate::coordinator::quorum::calls::Calls;
+use crate::coordinator::quorum::trouble::Trouble;
+use crate::coordinator::routing::place::Place;
+use crate::coordinator::{Coordinator, Ended, Heard};
+use crate::replica::Payload;
+use crate::replica::fencing::RequestContext;
+use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply};
+use crate::replica::items::watches::WatchId;
+use crate::wire::{decode, encode};
+
+/// Larger requests use the bulk lane, so that they do not delay small ones.
+const CONTROL_REQUEST_MAX_BYTES: usize = 128 << 10;
+/// The delay before a watch is sent again to a replica that could not serve it.
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A state machine that exchanges messages about items with replicas.
+pub(super) trait Exchange:
+    Machine<Input<Self::Response>, Step = Step<Self::Request, Self::Outcome>> + Send
+{
+    type Request: Send;
+    type Response: Send;
+    type Outcome: Send;
+
+    /// Extracts the response, unless the reply is of another kind.
+    fn response(reply: ItemReply) -> Option<Self::Response>;
+
+    /// Whether a quorum is watching, so that the machine may wait for longer than a request's deadline.
+    fn is_waiting(&self) -> bool {
+        false
+    }
+
+    /// Whether replicas rejected a write because its item is full.
+    fn is_item_full(_: &Self::Outcome) -> bool {
+        false
+    }
+}
+
+/// The result of a call to one replica.
+enum Event {
+    /// A watch also returns its subscription.
+    Answer(NodeId, Answer, Option<ItemReply>, Option<Subscription>),
+    /// A watch must be sent again. The flag is `false` if the replica may have lost it.
+    Fired(NodeId, bool),
+}
+
+/// The request of the current round, and the calls that are outstanding.
+struct Round {
+    number: u32,
+    call: Arc<ItemCall>,
+    events: FuturesUnordered<Boxed<'static, Event>>,
+    /// The number of replicas that have rejected the request.
+    rejections: usize,
+}
+
+impl Coordinator {
+    /// Runs `machine` to its end. `call_for` converts its requests, and `timeout` limits the duration of a poll.
+    pub(super) async fn exchange<M: Exchange>(
+        &self,
+        mut place: Place,
+        mut machine: M,
+        call_for: impl Fn(M::Request) -> ItemCall + Send,
+        timeout: Option<Duration>,
+    ) -> Ended<M::Outcome> {
+        let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
+        let (mut deadline, mut stragglers) = (None, None);
+        let (mut trouble, mut current) = (Trouble::default(), None);
+        let mut step = machine.on(Input::Start);
+        let outcome = loop {
+            let round = match (step, &mut current) {
+                (Step::Done(outcome), _) => break outcome,
+                (Step::Wait, Some(round)) => round,
+                (Step::Wait, None) => unreachable!("every machine starts with a request"),
+                (Step::Send { round, request }, current) => {
+                    let call = Arc::new(call_for(request));
+                    trouble.next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
+                    current.insert(self.start_round(&place, round, call))
+                }
+            };
+            if machine.is_waiting() {
+                (deadline, stragglers) = (None, None);
+            } else {
+                deadline.get_or_insert_with(|| self.deadline());
+                stragglers.get_or_insert_with(|| self.patience(&place));
+            }
+            let input = tokio::select! {
+                biased;
+                () = expiry(&mut timeout) => Some(Input::Deadline),
+                Some(event) = round.events.next() => self.on_event::<M>(event, round, &mut place, &mut trouble),
+                () = expiry(&mut stragglers) => {
+                    stragglers = None;
+                    let is_hopeless = !round.call.is_watch() && trouble.is_hopeless(&place.sets);
+                    Some(if is_hopeless { Input::Deadline } else { Input::Timeout })
+                }
+                () = expiry(&mut deadline) => Some(Input::Deadline),
+            };
+            step = input.map_or(Step::Wait, |input| machine.on(input));
+        };
+        let mut is_rejected_by_all = false;
+        if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
+            is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &place)).await;
+        }
+        let outstanding = current.filter(|_| trouble.has_proposed()).map(Round::into_answers);
+        let mut ended = self.end(outcome, trouble, &place, outstanding.unwrap_or_default());
+        ended.full |= is_rejected_by_all;
+        ended
+    }
+
+    /// Waits briefly for the remaining replicas. Unless all of them reject a write, it can still appear. That includes the
+    /// replicas of an earlier round.
+    async fn is_rejected_by_all(&self, round: &mut Round, place: &Place) -> bool {
+        let mut remaining = (&mut round.events).take_until(self.patience(place));
+        while let Some(Event::Answer(_, answer, ..)) = remaining.next().await {
+            round.rejections += usize::from(is_rejection(&answer));
+        }
+        round.number == 1 && round.rejections == place.sets.members().len()
+    }
+
+    fn start_round(&self, place: &Place, number: u32, call: Arc<ItemCall>) -> Round {
+        let nodes = self.nearest_first(place.sets.members()).into_iter();
+        let events = nodes.map(|node| self.send_items(node, place, &call)).collect();
+        Round {
+            number,
+            call,
+            events,
+            rejections: 0,
+        }
+    }
+
+    fn on_event<M: Exchange>(
+        &self,
+        event: Event,
+        round: &mut Round,
+        place: &mut Place,
+        trouble: &mut Trouble,
+    ) -> Option<Input<M::Response>> {
+        let (node, answer, reply, subscription) = match event {
+            Event::Answer(node, answer, reply, subscription) => (node, answer, reply, subscription),
+            Event::Fired(node, was_watching) => {
+                // Every replica of an old view may be gone, so that none would report the new one.
+                if let Some(moved) = self.moved(place) {
+                    *place = moved;
+                    return Some(Input::View(place.sets.clone()));
+                }
+                round.events.push(self.send_items(node, place, &round.call));
+                return (!was_watching).then_some(Input::Disconnected(node));
+            }
+        };
+        if let Answer::Refused(_) = answer
+            && let Some(moved) = self.moved(place)
+        {
+            *place = moved;
+            return Some(Input::View(place.sets.clone()));
+        }
+        trouble.note(round.number, node, &answer);
+        round.rejections += usize::from(is_rejection(&answer));
+        if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
+            subscription.confirm(*nonce);
+            (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
+        }
+        match reply.and_then(M::response) {
+            Some(response) => Some(Input::Response(round.number, node, response)),
+            None if round.call.is_watch() => {
+                let delay = self.env.clock.sleep(WATCH_RETRY_DELAY);
+                round.events.push(Box::pin(async move {
+                    delay.await;
+                    Event::Fired(node, false)
+                }));
+                Some(Input::Disconnected(node))
+            }
+            None => trouble.is_over(&place.sets).then_some(Input::Deadline),
+        }
+    }
+
+    fn send_items(&self, node: NodeId, place: &Place, call: &Arc<ItemCall>) -> Boxed<'static, Event> {
+        let (calls, place, call) = (self.calls.clone(), place.clone(), call.clone());
+        if !call.is_watch() {
+            return Box::pin(async move {
+                let (answer, reply) = calls.call_items(node, &place, &call, None).await;
+                Event::Answer(node, answer, reply, None)
+            });
+        }
+        let mut subscription = self.listeners.subscribe(node);
+        if subscription.is_offline {
+            return Box::pin(async move { Event::Fired(node, subscription.fired().await) });
+        }
+        Box::pin(async move {
+            let id = subscription.id;
+            tokio::select! {
+                biased;
+                (answer, reply) = calls.call_items(node, &place, &call, Some(id)) => {
+                    Event::Answer(node, answer, reply, Some(subscription))
+                }
+                was_watching = subscription.fired() => Event::Fired(node, was_watching),
+            }
+        })
+    }
+}
+
+impl Round {
+    fn into_answers(self) -> FuturesUnordered<Boxed<'static, Heard>> {
+        let answer = |event: Boxed<'static, Event>| -> Boxed<'static, Heard> {
+            Box::pin(async move {
+                match event.await {
+                    Event::Answer(node, answer, ..) => (self.number, node, answer),
+                    Event::Fired(node, _) => (self.number, node, Answer::Failed),
+                }
+            })
+        };
+        self.events.into_iter().map(answer).collect()
+    }
+}
+
+impl Calls {
+    /// Calls one replica until it responds. The reply is `None` unless the answer is [`Answer::Items`].
+    pub(crate) async fn call_items(
+        &self,
+        node: NodeId,
+        place: &Place,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> (Answer, Option<ItemReply>) {
+        if node == self.me {
+            let at = RequestContext::of(&place.envelope(Call::Items));
+            return self.replica.serve_items_here(at, call, watch).await;
+        }
+        if !self.speaks(node, SINCE_ITEM_CALLS) {
+            return (Answer::Failed, None);
+        }
+        let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
+        loop {
+            let body = encode(&ItemMessage { call, watch, is_bulk });
+            let lane = match is_bulk || body.len() > CONTROL_REQUEST_MAX_BYTES {
+                true => Lane::Bulk,
+                false => Lane::Control,
+            };
+            let (answer, body) = (self.call(node, lane, place.envelope(Call::Items), Payload::Received(body))).await;
+            if !matches!(answer, Answer::Items { .. }) {
+                return (answer, None);
+            }
+            match decode(&body) {
+                Ok(ItemReply::TooLarge) if !is_bulk => is_bulk = true,
+                Ok(reply) => return (answer, Some(reply)),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot decode a peer's response about items");
+                    return (Answer::Failed, None);
+                }
+            }
+        }
+    }
+}
+
+fn is_rejection(answer: &Answer) -> bool {
+    matches!(answer, Answer::Items { is_rejected: true, .. })
+}
+
+/// Waits for a timer, or forever if it is not set.
+async fn expiry(timer: &mut Option<Boxed<'static, ()>>) {
+    match timer {
+        Some(timer) => timer.await,
+        None => pending().await,
+    }
+}

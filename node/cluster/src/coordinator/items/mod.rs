@@ -1,0 +1,195 @@
+//! Quorum operations on K2V items.
+
+mod driver;
+mod index;
+pub(super) mod listeners;
+mod range;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use trellis_env::seeded::NodeRules;
+use trellis_env::{Env, boxed};
+use trellis_spec::causal::{Command, Dot, DotIssuer, Operation, Outcome, Rejection, Response, Siblings, Token, Value};
+use trellis_spec::gate::Gate;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::Audience;
+use trellis_spec::row::{Blob, RowKey};
+use trellis_spec::stamp::Incarnation;
+
+use super::routing::place::Place;
+use super::rows::operations::ClusterError;
+use super::{Coordinator, Ended};
+use crate::common::item_keys::placement_of;
+use crate::replica::items::message::{ItemCall, ItemReply};
+use driver::Exchange;
+pub use range::ItemPage;
+
+/// Why an operation on items failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ItemError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Unless every replica rejected the write, it can still appear.
+    #[error("the item has too many concurrent values")]
+    ItemFull { is_rejected_by_all: bool },
+    /// The token replaces the item's values.
+    #[error("a value of an item is corrupt on every replica")]
+    Unreadable(RowKey, Token),
+    #[error("the changes of the range are too large for one response")]
+    TooManyChanges,
+}
+
+/// The sources of this process's dots.
+#[derive(Default)]
+pub(super) struct Dots(Mutex<BTreeMap<Partition, DotIssuer>>);
+
+impl Dots {
+    /// Each partition has its own incarnation, so that a token from another partition can never name one of its dots.
+    fn issue(&self, partition: Partition, env: &Env) -> Dot {
+        let mut issuers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let issuer = issuers.entry(partition);
+        (issuer.or_insert_with(|| DotIssuer::new(Incarnation(env.random_u64())))).issue::<NodeRules>()
+    }
+}
+
+/// The operations of one request on items. It records whether they encountered a closed gate.
+pub struct ItemClient<'a> {
+    coordinator: &'a Coordinator,
+    has_seen_closed_gate: AtomicBool,
+}
+
+impl<'a> ItemClient<'a> {
+    pub fn new(coordinator: &'a Coordinator) -> Self {
+        ItemClient {
+            coordinator,
+            has_seen_closed_gate: AtomicBool::new(false),
+        }
+    }
+
+    /// Closed if any replica has reported a closed gate, in which case the bucket may be gone.
+    pub fn gate(&self) -> Gate {
+        match self.has_seen_closed_gate.load(Ordering::Relaxed) {
+            true => Gate::Closed,
+            false => Gate::Open,
+        }
+    }
+
+    /// Creates the value of an insert, or the tombstone of a delete. It takes effect once, however often it is written.
+    pub fn new_value(&self, key: &[u8], token: &Token, bytes: Option<Blob>) -> Value<Blob> {
+        let Coordinator { env, dots, .. } = self.coordinator;
+        let dot = dots.issue(self.place(key).partition, env);
+        Value::new(dot, token, bytes, self.coordinator.creation_us() / 1000)
+    }
+
+    /// Writes a value to a quorum.
+    pub async fn write(&self, key: &RowKey, value: Value<Blob>) -> Result<(), ItemError> {
+        self.run(key, self.place(key), Command::Write(value), None)
+            .await
+            .map(drop)
+    }
+
+    /// Reads an item.
+    pub async fn read(&self, key: &RowKey) -> Result<Siblings<Blob>, ItemError> {
+        let (place, me) = (self.place(key), self.coordinator.me());
+        // Without a local replica, the nearest one could be slow, and cost the read a second round.
+        let is_replica = place.sets.members().contains(&me);
+        let command = Command::Read(if is_replica { Audience::One(me) } else { Audience::All });
+        found(self.run(key, place, command, None).await?)
+    }
+
+    /// Waits until the item outdates the token, or returns `None` at the timeout.
+    pub async fn poll(
+        &self,
+        key: &RowKey,
+        token: Token,
+        timeout: Duration,
+    ) -> Result<Option<Siblings<Blob>>, ItemError> {
+        match self
+            .run(key, self.place(key), Command::Poll(token), Some(timeout))
+            .await?
+        {
+            Outcome::Found(siblings) => Ok(Some(siblings)),
+            Outcome::Unchanged | Outcome::Written | Outcome::Purged => Ok(None),
+            Outcome::Rejected(_) | Outcome::Unreadable(_) | Outcome::Unknown | Outcome::Unavailable => {
+                Err(ClusterError::Unreached.into())
+            }
+        }
+    }
+
+    /// Purges an item if it has only tombstones from before this time, and returns whether it did.
+    pub async fn purge(&self, key: &RowKey, before_ms: u64) -> Result<bool, ItemError> {
+        let outcome = self.run(key, self.place(key), Command::Purge(before_ms), None).await?;
+        Ok(outcome == Outcome::Purged)
+    }
+
+    /// Reads an item of which a range operation has seen these values.
+    async fn resolve(&self, key: &RowKey, values: Vec<Value<Blob>>) -> Result<Siblings<Blob>, ItemError> {
+        found(self.run(key, self.place(key), Command::Resolve(values), None).await?)
+    }
+
+    /// Runs a command, and converts its failures to errors.
+    #[boxed]
+    async fn run(
+        &self,
+        key: &RowKey,
+        place: Place,
+        command: Command<Blob>,
+        timeout: Option<Duration>,
+    ) -> Result<Outcome<Blob>, ItemError> {
+        let operation = Operation::<_, NodeRules>::new(command, place.sets.clone());
+        let call_for = |request| ItemCall::Item(key.clone(), request);
+        let ended = self.coordinator.exchange(place, operation, call_for, timeout).await;
+        let is_full = ended.full;
+        match self.outcome(ended) {
+            Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
+            Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
+                is_rejected_by_all: is_full,
+            }),
+            Outcome::Unreadable(token) => Err(ItemError::Unreadable(key.clone(), token)),
+            Outcome::Unknown | Outcome::Unavailable if is_full => Err(ClusterError::Full.into()),
+            Outcome::Unknown => Err(ClusterError::Unknown.into()),
+            Outcome::Unavailable | Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::Unreached.into()),
+            outcome @ (Outcome::Written | Outcome::Found(_) | Outcome::Unchanged | Outcome::Purged) => Ok(outcome),
+        }
+    }
+
+    fn outcome<O>(&self, ended: Ended<O>) -> O {
+        (self.has_seen_closed_gate).fetch_or(ended.gate.is_closed(), Ordering::Relaxed);
+        ended.outcome
+    }
+
+    fn place(&self, key: &[u8]) -> Place {
+        self.coordinator.place(&placement_of(key))
+    }
+}
+
+fn found(outcome: Outcome<Blob>) -> Result<Siblings<Blob>, ItemError> {
+    let Outcome::Found(siblings) = outcome else {
+        return Err(ClusterError::Unreached.into());
+    };
+    Ok(siblings)
+}
+
+impl Exchange for Operation<Blob, NodeRules> {
+    type Request = trellis_spec::causal::Request<Blob>;
+    type Response = Response<Blob>;
+    type Outcome = Outcome<Blob>;
+
+    fn response(reply: ItemReply) -> Option<Self::Response> {
+        if let ItemReply::Item(response) = reply {
+            return Some(response);
+        }
+        matches!(reply, ItemReply::Watching(_)).then_some(Response::Watching)
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.is_watching()
+    }
+
+    fn is_item_full(outcome: &Self::Outcome) -> bool {
+        *outcome == Outcome::Rejected(Rejection::ItemFull)
+    }
+}

@@ -1,0 +1,189 @@
+//! Reads and polls of a range of items.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::causal::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
+use trellis_spec::causal::{Marker, RangeWatch, Scan, Siblings};
+use trellis_spec::register::Audience;
+use trellis_spec::row::{Blob, RowKey};
+
+use super::driver::Exchange;
+use super::{ItemClient, ItemError};
+use crate::common::item_keys::{DirectedKey, ItemRange};
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::items::message::{ItemCall, ItemReply, ScanRequest};
+
+/// The number of items of one page that are resolved concurrently.
+const CONCURRENT_RESOLUTIONS: usize = 128;
+/// The maximum size of the keys and values in the result of a range poll, which is held in memory.
+const CHANGES_MAX_BYTES: usize = 64 << 20;
+/// What a value counts against that limit, apart from its content.
+const VALUE_OVERHEAD_BYTES: usize = 64;
+/// The delay before a poll watches again after a report that brought nothing new.
+const WATCH_AGAIN_DELAY: Duration = Duration::from_millis(10);
+
+/// Consecutive entries of a range, in its direction.
+#[derive(Debug)]
+pub struct ItemPage<T> {
+    pub entries: Vec<(RowKey, T)>,
+    /// The first key of the next page, if there is one.
+    pub next: Option<RowKey>,
+}
+
+impl<T> Default for ItemPage<T> {
+    fn default() -> Self {
+        let (entries, next) = Default::default();
+        ItemPage { entries, next }
+    }
+}
+
+/// The items that a range poll returns, and its next marker.
+type Changed = (Vec<(RowKey, Siblings<Blob>)>, Marker);
+
+impl ItemClient<'_> {
+    /// Reads the first page of a range, with at most `limit` items.
+    pub async fn read_page(&self, range: &ItemRange, limit: usize) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
+        let mut page = self.complete(self.scan(range, limit, None).await?).await?;
+        // Each replica respects the limit, but they can have different items.
+        let excess = page.entries.split_off(limit.min(page.entries.len()));
+        page.next = excess.into_iter().next().map(|(key, _)| key).or(page.next);
+        Ok(page)
+    }
+
+    /// Waits until the range has items that outdate the marker, or returns `None` at the timeout. Without a marker, it returns
+    /// the whole range.
+    pub async fn poll_range(
+        &self,
+        range: &ItemRange,
+        marker: Option<Marker>,
+        timeout: Duration,
+    ) -> Result<Option<Changed>, ItemError> {
+        let Some(mut marker) = marker else {
+            return self.changes(range, Marker::default()).await.map(Some);
+        };
+        let clock = &self.coordinator.env.clock;
+        let (end, mut has_read) = (clock.monotonic() + timeout, false);
+        loop {
+            let place = self.place(&range.parent);
+            let watch = RangeWatch::<NodeRules>::new(marker.clone(), place.sets.clone());
+            let call_for = |marker| ItemCall::WatchRange(range.clone(), marker);
+            let remaining = Some(end.saturating_sub(clock.monotonic()));
+            match self.outcome(self.coordinator.exchange(place, watch, call_for, remaining).await) {
+                RangeOutcome::Changed(key, values) => drop(self.resolve(&key, values).await?),
+                RangeOutcome::Unchanged => return Ok(None),
+                // The poll ended between a read of the range and the next watch.
+                RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => return Ok(None),
+                RangeOutcome::Unavailable => return Err(ClusterError::Unreached.into()),
+            }
+            let (items, next) = self.changes(range, marker).await?;
+            if !items.is_empty() {
+                return Ok(Some((items, next)));
+            }
+            (marker, has_read) = (next, true);
+            clock.sleep(WATCH_AGAIN_DELAY).await;
+        }
+    }
+
+    /// Reads the items of the whole range that outdate the marker.
+    #[boxed]
+    async fn changes(&self, range: &ItemRange, since: Marker) -> Result<Changed, ItemError> {
+        let (mut range, mut changes) = (range.clone(), Changes::since(since.clone()));
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        loop {
+            let page = self.scan(&range, usize::MAX, Some(&since)).await?;
+            changes.add_page::<_, _, NodeRules>(&page);
+            let ItemPage { entries, next } = self.complete(page).await?;
+            for (key, siblings) in entries.into_iter().filter(|(_, siblings)| changes.add_item(siblings)) {
+                let lengths = siblings
+                    .values()
+                    .iter()
+                    .map(|value| value.entry.length.unwrap_or(0) as usize);
+                bytes += key.len() + lengths.map(|length| length + VALUE_OVERHEAD_BYTES).sum::<usize>();
+                items.push((key, siblings));
+            }
+            match next {
+                _ if bytes > CHANGES_MAX_BYTES => return Err(ItemError::TooManyChanges),
+                Some(next) => range.advance_to(next),
+                None => return Ok((items, changes.finish())),
+            }
+        }
+    }
+
+    #[boxed]
+    async fn scan(
+        &self,
+        range: &ItemRange,
+        limit: usize,
+        since: Option<&Marker>,
+    ) -> Result<Page<DirectedKey, Blob>, ItemError> {
+        let place = self.place(&range.parent);
+        let (mut content_from, count) = self.coordinator.recipients(&place, Audience::All);
+        content_from.truncate(count);
+        let call_for = |()| {
+            ItemCall::Scan(ScanRequest {
+                range: range.clone(),
+                limit: u32::try_from(limit).unwrap_or(u32::MAX),
+                content_from: content_from.clone(),
+                since: since.cloned(),
+            })
+        };
+        let scan = Scan::<_, _, NodeRules>::new(place.sets.clone());
+        let page = self.outcome(self.coordinator.exchange(place, scan, call_for, None).await);
+        Ok(page.ok_or(ClusterError::Unreached)?)
+    }
+
+    /// Resolves the suspects of a page, and drops those that turn out to have no value.
+    #[boxed]
+    async fn complete(&self, mut page: Page<DirectedKey, Blob>) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
+        let resolutions = stream::iter(page.suspects).map(|(key, values)| async move {
+            let siblings = self.resolve(&key.clone().into_key(), values).await?;
+            Ok::<_, ItemError>((key, siblings))
+        });
+        let resolved: Vec<_> = resolutions
+            .buffer_unordered(CONCURRENT_RESOLUTIONS)
+            .try_collect()
+            .await?;
+        (page.items).extend(
+            resolved
+                .into_iter()
+                .filter(|(_, siblings)| !siblings.values().is_empty()),
+        );
+        Ok(ItemPage {
+            entries: (page.items.into_iter().map(|(key, siblings)| (key.into_key(), siblings))).collect(),
+            next: page.bound.map(DirectedKey::into_key),
+        })
+    }
+}
+
+impl Exchange for Scan<DirectedKey, Blob, NodeRules> {
+    type Request = ();
+    type Response = Scanned<DirectedKey, Blob>;
+    type Outcome = Option<Page<DirectedKey, Blob>>;
+
+    fn response(reply: ItemReply) -> Option<Self::Response> {
+        let ItemReply::Scanned(scanned) = reply else {
+            return None;
+        };
+        Some(scanned)
+    }
+}
+
+impl Exchange for RangeWatch<NodeRules> {
+    type Request = Marker;
+    type Response = RangeReport<RowKey, Blob>;
+    type Outcome = RangeOutcome<RowKey, Blob>;
+
+    fn response(reply: ItemReply) -> Option<Self::Response> {
+        if let ItemReply::Range(report) = reply {
+            return Some(report);
+        }
+        matches!(reply, ItemReply::Watching(_)).then_some(RangeReport::Watching)
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.is_watching()
+    }
+}

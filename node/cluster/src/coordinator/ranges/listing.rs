@@ -1,0 +1,229 @@
+//! Range reads over the rows of one placement.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::{Lane, SINCE_SKIPS, SINCE_SUMMARIES};
+use trellis_spec::gate::Gate;
+use trellis_spec::listing::{Counted, ListingStep, Page, Skip, SkipStep};
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Row, RowKey};
+use trellis_spec::shard::relocate;
+use trellis_spec::trace::ListingEvent;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::watched;
+use crate::coordinator::routing::place::{Place, Spread, Target};
+use crate::coordinator::routing::route::is_redirection;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::summary::{Listable, Span, replaced};
+
+/// Tombstones that are skipped in one round trip. A replica that has to read them takes about a second.
+const SKIPPED_MAX: u64 = 1 << 20;
+/// A page that is not full ends after this many shards, so that it is read within the deadline of one request.
+const SHARDS_PER_PAGE_MAX: usize = 4;
+
+/// A page of rows, and whether some replica's gate was closed.
+pub struct Listed<V = Row> {
+    /// The rows; none is a suspect any more.
+    pub page: Page<RowKey, V>,
+    /// The gate as the replicas reported it.
+    pub gate: Gate,
+}
+
+/// The result of scanning under one view.
+enum Scan<V> {
+    Listed(Listed<V>),
+    /// The page reaches the end of a shard, and the range continues in the next one.
+    ShardEnded(Listed<V>),
+    Failed(ClusterError),
+    Moved(Place),
+}
+
+impl Coordinator {
+    /// One page of a range, as a majority holds it; what differs is repaired before it is returned.
+    #[boxed]
+    pub async fn list(&self, span: &Span, counted: Counted) -> Result<Listed, ClusterError> {
+        self.list_as(span, counted).await
+    }
+
+    /// The same of rows or of summaries of objects.
+    pub async fn list_as<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+        let listed = self.scan_in_time(span, counted).await?;
+        self.repaired(span, listed).await
+    }
+
+    /// One page of a range with its suspects: every row is there that was acknowledged, and perhaps some that were not.
+    #[boxed]
+    pub async fn list_as_it_is(&self, span: &Span, counted: Counted) -> Result<Listed, ClusterError> {
+        self.scan_in_time(span, counted).await
+    }
+
+    /// Where a listing goes on behind the tombstones that the range begins with, as far as a majority holds the same ones.
+    /// Nothing where no majority tells: pages can be read all the same.
+    pub async fn skip_deleted(&self, span: &Span) -> Option<RowKey> {
+        let (deadline, mut limit) = (Duration::from_millis(self.limits.request_deadline_ms), SKIPPED_MAX);
+        while limit >= span.limit as u64 {
+            match self.env.timeout(deadline, self.skip(span, limit)).await.ok()? {
+                SkipStep::To(key) => return Some(key.unwrap_or_else(|| span.to.clone())),
+                SkipStep::Differing { fewest } => limit = fewest / 4,
+                SkipStep::Wait => return None,
+            }
+        }
+        Some(span.from.clone())
+    }
+
+    async fn skip(&self, span: &Span, limit: u64) -> SkipStep<RowKey> {
+        let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
+        // Digests include the stored keys, so two shards never agree.
+        if place.is_joint() {
+            return SkipStep::Wait;
+        }
+        // The others may be no majority, and a node that is down would be waited for.
+        if !place
+            .sets
+            .members()
+            .iter()
+            .all(|node| self.calls.speaks(*node, SINCE_SKIPS))
+        {
+            return SkipStep::Wait;
+        }
+        let mut skip = Skip::<_, NodeRules>::new(place.sets.clone());
+        let (mut calls, end) = (FuturesUnordered::new(), place.row_end(&span.from, &span.to));
+        for node in self.nearest_first(place.sets.members()) {
+            let (from, to) = (span.from.clone(), end.as_ref().unwrap_or(&span.to).clone());
+            let answered = self.call_member(&place, node, Lane::Control, Call::Skip { from, to, limit });
+            calls.push(async move { (node, answered.await.0) });
+        }
+        while let Some((node, answer)) = calls.next().await {
+            let Answer::Deleted(mut deleted) = answer else {
+                match self.redirect(&place, &span.from, &answer).await {
+                    Some(_) => break,
+                    None => continue,
+                }
+            };
+            if let Some((until, bucket)) = deleted.until.as_mut().zip(place.sharded_bucket()) {
+                relocate(until, bucket);
+            }
+            match skip.on((node, deleted)) {
+                SkipStep::Wait => {}
+                SkipStep::To(key) => return SkipStep::To(key.or(end)),
+                differing @ SkipStep::Differing { .. } => return differing,
+            }
+        }
+        SkipStep::Wait
+    }
+
+    async fn scan_in_time<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let scanned = self.env.timeout(limit, self.scan(span, counted)).await;
+        scanned.map_err(|_| ClusterError::Unreached)?
+    }
+
+    /// Reads one shard after the other until the page is full. All replies for one shard are given under one view and map.
+    async fn scan<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+        let mut place = self.place_row(&span.placement, &span.from, Spread::Majorities);
+        let (mut rest, mut lower, mut shards) = (None, None, 1);
+        loop {
+            let (listed, has_shard_ended) = match self.scan_at(&place, rest.as_ref().unwrap_or(span), counted).await {
+                Scan::Listed(listed) => (listed, false),
+                Scan::ShardEnded(listed) => (listed, true),
+                Scan::Failed(error) => return Err(error),
+                Scan::Moved(moved) => {
+                    place = moved;
+                    continue;
+                }
+            };
+            let listed = joined(lower.take(), listed);
+            if !has_shard_ended || shards == SHARDS_PER_PAGE_MAX {
+                return Ok(listed);
+            }
+            let limit = span.limit.saturating_sub(listed.page.live().count());
+            let Some(from) = listed.page.bound.clone().filter(|_| limit > 0) else {
+                return Ok(listed);
+            };
+            place = self.place_row(&span.placement, &from, Spread::Majorities);
+            rest = Some(Span {
+                from,
+                limit,
+                ..span.clone()
+            });
+            (lower, shards) = (Some(listed), shards + 1);
+        }
+    }
+
+    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, counted: Counted) -> Scan<V> {
+        let end = place.row_end(&span.from, &span.to);
+        let clipped = end.clone().map(|to| Span { to, ..span.clone() });
+        let span = clipped.as_ref().unwrap_or(span);
+        let mut listing = watched::listing(self.replica.recorder(), place, span, counted);
+        let mut calls = FuturesUnordered::new();
+        for node in self.nearest_first(place.sets.members()) {
+            listing.also(|run| run.events.push(ListingEvent::Asked(node)));
+            let call = V::call(span, self.calls.speaks(place.node_of(node), SINCE_SUMMARIES));
+            let answered = self.call_member(place, node, Lane::Control, call);
+            calls.push(async move { (node, answered.await.0) });
+        }
+        let mut gate = Gate::Open;
+        while let Some((node, answer)) = calls.next().await {
+            if is_redirection(&answer)
+                && let Some(moved) = self.redirect(place, &span.from, &answer).await
+            {
+                return Scan::Moved(moved);
+            }
+            let Some(mut page) = V::page(answer) else { continue };
+            if let Some(bucket) = place.sharded_bucket() {
+                let keys = page.rows.iter_mut().map(|(key, _)| key).chain(&mut page.bound);
+                keys.for_each(|key| relocate(key, bucket));
+            }
+            gate = gate.combined(page.gate.gate);
+            match listing.on((node, page)) {
+                ListingStep::Wait => {}
+                ListingStep::Done(page) if page.bound.is_none() && end.is_some() => {
+                    let page = Page { bound: end, ..page };
+                    return Scan::ShardEnded(Listed { page, gate });
+                }
+                ListingStep::Done(page) => return Scan::Listed(Listed { page, gate }),
+                ListingStep::Overtaken => return Scan::Failed(ClusterError::Gated),
+            }
+        }
+        Scan::Failed(ClusterError::Unreached)
+    }
+
+    /// Reads every suspect, which repairs it, some at a time.
+    async fn repaired<V: Listable>(&self, span: &Span, mut listed: Listed<V>) -> Result<Listed<V>, ClusterError> {
+        const REPAIRS_AT_A_TIME: usize = 32;
+        let suspects = listed.page.suspects.clone();
+        let reads = suspects.into_iter().map(|key| async move {
+            let target = Target {
+                address: Address {
+                    placement: span.placement,
+                    key: key.clone(),
+                },
+                gate: span.gate.clone(),
+            };
+            (key, self.read(&target, Fetch::Head).await)
+        });
+        let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIRS_AT_A_TIME);
+        while let Some((key, found)) = reads.next().await {
+            let found = found?.accepted.and_then(|held| replaced(held, V::of));
+            listed.page.repaired(&key, found);
+        }
+        drop(reads);
+        Ok(listed)
+    }
+}
+
+/// Appends the page of a shard to that of the shards before it.
+fn joined<V>(lower: Option<Listed<V>>, mut upper: Listed<V>) -> Listed<V> {
+    if let Some(mut lower) = lower {
+        upper.page.rows.append(&mut lower.page.rows);
+        upper.page.suspects.append(&mut lower.page.suspects);
+        upper.gate = upper.gate.combined(lower.gate);
+    }
+    upper
+}

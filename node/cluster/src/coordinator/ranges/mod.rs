@@ -1,0 +1,6 @@
+//! Operations on ranges of rows: listings, searches and usage.
+
+pub(crate) mod listing;
+pub(crate) mod search;
+pub(crate) mod usage;
+pub(crate) mod version_listing;

@@ -1,0 +1,87 @@
+//! The rounds of a [search](trellis_spec::search).
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::{Lane, SINCE_SEARCH};
+use trellis_spec::gate::Gate;
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call, KeyRange};
+use trellis_spec::row::RowKey;
+use trellis_spec::search::{Hit, Request, Search, SearchStep, Section};
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::{Place, Spread};
+use crate::coordinator::routing::route::is_redirection;
+use crate::coordinator::rows::operations::ClusterError;
+
+/// The result of one round.
+pub struct SearchRound {
+    /// Consecutive sections from the start of the range. There is at least one.
+    pub sections: Vec<Section<RowKey, Hit>>,
+    /// The gate, as the replicas reported it.
+    pub gate: Gate,
+}
+
+impl Coordinator {
+    /// Runs one round in the shard where the range starts. Returns `None` if the range must be read as ordinary pages,
+    /// because a replica does not support searches, or too few replicas served this one.
+    #[boxed]
+    pub async fn search(&self, range: &KeyRange, query: &str) -> Result<Option<SearchRound>, ClusterError> {
+        let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
+        let mut deadline = self.deadline();
+        'place: while self.supports_search(&place) {
+            let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
+            let call = Call::Search(Box::new(Request {
+                range: range.clone(),
+                end: end.clone(),
+                query: query.to_owned(),
+            }));
+            let mut calls = FuturesUnordered::new();
+            for member in place.sets.members() {
+                let answered = self.call_member(&place, member, Lane::Control, call.clone());
+                calls.push(async move { (member, answered.await.0) });
+            }
+            let mut search = Search::<_, _, NodeRules>::new(place.sets.clone(), range.from.clone());
+            let (mut step, mut gate) = (SearchStep::Wait, Gate::Open);
+            let mut stragglers = None;
+            while step != SearchStep::Done {
+                let reply = tokio::select! {
+                    biased;
+                    reply = calls.next() => reply,
+                    () = stragglers.as_mut().unwrap_or(&mut deadline) => match step {
+                        SearchStep::Wait => return Err(ClusterError::Unreached),
+                        SearchStep::Disputed | SearchStep::Done => None,
+                    },
+                };
+                let Some((member, answer)) = reply else { break };
+                if is_redirection(&answer)
+                    && let Some(moved) = self
+                        .redirect(&place, &range.bucket.currents_from(&range.from), &answer)
+                        .await
+                {
+                    place = moved;
+                    continue 'place;
+                }
+                let Answer::Searched(response) = answer else { continue };
+                gate = gate.combined(response.gate);
+                step = search.on((member, response.chunks));
+                if step == SearchStep::Disputed {
+                    // One more reply usually outvotes a lagging replica, which is cheaper than reading pages.
+                    stragglers.get_or_insert_with(|| self.patience(&place));
+                }
+            }
+            let mut sections = search.sections().unwrap_or_default();
+            let Some(last) = sections.last_mut() else { break };
+            last.end = last.end.take().or(end);
+            return Ok(Some(SearchRound { sections, gate }));
+        }
+        Ok(None)
+    }
+
+    /// Whether all replicas know the requests of searches. Those that do may not be a majority that is online.
+    pub(in crate::coordinator) fn supports_search(&self, place: &Place) -> bool {
+        let mut members = place.sets.members().into_iter();
+        members.all(|member| self.calls.speaks(place.node_of(member), SINCE_SEARCH))
+    }
+}

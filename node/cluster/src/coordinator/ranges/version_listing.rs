@@ -1,0 +1,242 @@
+//! Listings of a versioned bucket ([`trellis_spec::version::page`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::gate::Gate;
+use trellis_spec::listing::{Counted, Listing, ListingStep};
+use trellis_spec::peer::{Answer, Call, KeyRange};
+use trellis_spec::quorum::{ReplicaSets, Verdict, Vote};
+use trellis_spec::register::{Content, Fetch, Value};
+use trellis_spec::row::{Object, Row, RowKey, Summary, VersionedKey};
+use trellis_spec::search::Hit;
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::Listed;
+use trellis_spec::version::page::{CurrentPage, KeyListing, merge_versions, suspect_disagreeing};
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::routing::place::Spread;
+use crate::coordinator::routing::route::is_redirection;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
+use crate::replica::search::hit;
+use crate::replica::summary::summarize;
+use crate::replica::versions::convert::map_version;
+
+/// The number of keys that a listing reconciles concurrently.
+const RECONCILE_CONCURRENCY: usize = 32;
+
+/// A page of keys.
+pub struct KeyPage<T> {
+    /// The keys, in order.
+    pub keys: Vec<(RowKey, T)>,
+    /// The first key that was not examined; `None` at the end of the range.
+    pub bound: Option<RowKey>,
+    /// The gate, as the replicas reported it.
+    pub gate: Gate,
+}
+
+impl Coordinator {
+    /// The current object of each key in a page of the range; `None` if the key has been deleted.
+    #[boxed]
+    pub async fn list_current(&self, range: &KeyRange) -> Result<KeyPage<Option<Summary>>, ClusterError> {
+        let page_in = |answer| {
+            if let Answer::Current(page) = answer {
+                Some(page)
+            } else {
+                None
+            }
+        };
+        let call = Call::ListCurrent(range.clone());
+        self.merge_current(range, call, page_in, Some, summarize).await
+    }
+
+    /// The same with the headers of each object.
+    #[boxed]
+    pub async fn list_current_heads(&self, range: &KeyRange) -> Result<KeyPage<Option<Hit>>, ClusterError> {
+        if self.supports_search(&self.place_key(range.bucket, &range.from, Spread::Majorities)) {
+            let page_in = |answer| {
+                let Answer::CurrentHeads(page) = answer else {
+                    return None;
+                };
+                Some(page)
+            };
+            let (call, of_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
+            return self.merge_current(range, call, page_in, of_row, hit).await;
+        }
+        // Older nodes list only summaries, so each object is read.
+        let limit = range.limit.min(4 * RECONCILE_CONCURRENCY as u32);
+        let KeyPage { keys, bound, gate } = self.list_current(&KeyRange { limit, ..range.clone() }).await?;
+        let live = keys.into_iter().filter_map(|(key, summary)| summary.map(|_| key));
+        let keys = self
+            .read_current(range, live.collect(), hit)
+            .await?
+            .into_iter()
+            .collect();
+        Ok(KeyPage { keys, bound, gate })
+    }
+
+    /// Merges the pages of a quorum, and reads the suspects. `of_row` and `of_object` convert the two kinds of result.
+    async fn merge_current<V: Value, T>(
+        &self,
+        range: &KeyRange,
+        call: Call,
+        page_in: fn(Answer) -> Option<CurrentPage<V>>,
+        of_row: fn(V) -> Option<T>,
+        of_object: fn(&Object) -> T,
+    ) -> Result<KeyPage<Option<T>>, ClusterError> {
+        let (sets, pages) = self
+            .gather(range, call, page_in, |page| &mut page.scanned.bound)
+            .await?;
+        let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, Counted::All);
+        let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
+        for (node, page) in pages {
+            if step == ListingStep::Wait {
+                gate = gate.combined(page.scanned.gate.gate);
+                disagreeing.extend(page.disagreeing);
+                step = listing.on_scanned(node, page.scanned);
+            }
+        }
+        let ListingStep::Done(mut page) = step else {
+            return Err(ClusterError::Unreached);
+        };
+        suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
+
+        let reread = self.read_current(range, page.suspects, of_object).await?;
+        let rows = page.rows.into_iter().map(|(key, held)| match held.content {
+            Content::Value(value) => (key, of_row(value)),
+            Content::Tombstone => (key, None),
+        });
+        let keys: BTreeMap<_, _> = rows.chain(reread).collect();
+        let (keys, bound) = (keys.into_iter().collect(), page.bound);
+        Ok(KeyPage { keys, bound, gate })
+    }
+
+    /// Reads the current object of each key, which reconciles the key.
+    async fn read_current<T>(
+        &self,
+        range: &KeyRange,
+        keys: Vec<RowKey>,
+        convert: fn(&Object) -> T,
+    ) -> Result<BTreeMap<RowKey, Option<T>>, ClusterError> {
+        let reads = stream::iter(keys).map(|key| async move {
+            let outcome = self.run_in(range, &key, KeyCommand::Get(Fetch::Head)).await?;
+            let KeyOutcome::Found(current) = outcome else {
+                return Err(ClusterError::Unreached);
+            };
+            Ok((key, current.and_then(|version| version.body.object().map(convert))))
+        });
+        reads.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await
+    }
+
+    /// The versions of each key in a page of the range. For its first key, only versions below `below` are listed. The page ends
+    /// with the first key whose listing has a bound.
+    #[boxed]
+    pub async fn list_versions(
+        &self,
+        range: &KeyRange,
+        below: Option<Stamp>,
+    ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
+        let call = Call::ListVersions {
+            range: range.clone(),
+            below,
+        };
+        let page_in = |answer| {
+            let Answer::Versions { page, gate } = answer else {
+                return None;
+            };
+            Some((page, gate))
+        };
+        let (_, pages) = self.gather(range, call, page_in, |(page, _)| &mut page.bound).await?;
+        let gate = pages.values().fold(Gate::Open, |all, (_, gate)| all.combined(*gate));
+        let pages = pages.into_values().map(|(page, _)| page).collect();
+        let (keys, bound) = merge_versions::<_, NodeRules>(pages, (&range.from, below), range.limit);
+
+        let listings = stream::iter(keys).map(|KeyListing { key, window, listed }| async move {
+            if let Some(listed) = listed {
+                return Ok((key, listed));
+            }
+            let KeyOutcome::Listed(listed) = self.run_in(range, &key, KeyCommand::List(window)).await? else {
+                return Err(ClusterError::Unreached);
+            };
+            let versions = listed.versions.into_iter();
+            let listed = Listed {
+                versions: versions
+                    .map(|version| map_version(version, |object| summarize(&object)))
+                    .collect(),
+                current: listed.current,
+                bound: listed.bound,
+            };
+            Ok((key, listed))
+        });
+        let mut keys: Vec<_> = listings.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;
+        keys.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        if let Some(cut) = keys.iter().position(|(_, listed)| listed.bound.is_some()) {
+            keys.truncate(cut + 1);
+        }
+        Ok(KeyPage { keys, bound, gate })
+    }
+
+    async fn run_in(&self, range: &KeyRange, key: &[u8], command: KeyCommand) -> Result<KeyOutcome, ClusterError> {
+        let (bucket, shard, key, gate) = (range.bucket, range.shard, key.to_vec(), range.gate);
+        let key = VersionedKey { bucket, shard, key };
+        self.run_key(&KeyTarget { key, gate }, command, KeyOptions::default())
+            .await
+            .outcome
+    }
+
+    /// The pages of a quorum, all under one view and shard map. `bound_of` gives access to the bound of a page, which must not
+    /// be beyond the end of the shard.
+    async fn gather<T>(
+        &self,
+        range: &KeyRange,
+        call: Call,
+        page_in: impl Fn(Answer) -> Option<T>,
+        bound_of: fn(&mut T) -> &mut Option<RowKey>,
+    ) -> Result<(ReplicaSets, Told<T>), ClusterError> {
+        let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
+        let mut deadline = self.deadline();
+        'place: loop {
+            let (mut calls, mut pages) = (FuturesUnordered::new(), Told::new());
+            for member in place.sets.members() {
+                let answered = self.call_member(&place, member, Lane::Control, call.clone());
+                calls.push(async move { (member, answered.await.0) });
+            }
+            let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
+            loop {
+                let (member, answer) = tokio::select! {
+                    biased;
+                    heard = calls.next() => heard.ok_or(ClusterError::Unreached)?,
+                    () = &mut deadline => return Err(ClusterError::Unreached),
+                };
+                if is_redirection(&answer)
+                    && let Some(moved) = self
+                        .redirect(&place, &range.bucket.currents_from(&range.from), &answer)
+                        .await
+                {
+                    place = moved;
+                    continue 'place;
+                }
+                let Some(mut page) = page_in(answer) else { continue };
+                let bound = bound_of(&mut page);
+                *bound = bound.take().into_iter().chain(end.clone()).min();
+                pages.insert(member, page);
+                let vote = |member| {
+                    if pages.contains_key(&member) {
+                        Vote::Yes
+                    } else {
+                        Vote::Open
+                    }
+                };
+                if place.sets.verdict(vote) == Verdict::Reached {
+                    return Ok((place.sets, pages));
+                }
+            }
+        }
+    }
+}

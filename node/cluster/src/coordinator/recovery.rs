@@ -1,0 +1,87 @@
+//! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced layout.
+
+use std::time::Duration;
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::Request;
+use trellis_spec::row::{BucketId, Placement};
+
+use super::Coordinator;
+use super::routing::place::Place;
+use super::rows::operations::ClusterError;
+use crate::inventory::workers::Worker;
+
+impl Coordinator {
+    /// Whether this node may delete data now.
+    pub fn allows_deletion(&self) -> bool {
+        self.recovery.now().allows_deletion::<NodeRules>()
+    }
+
+    /// Returns when this node may delete data. Until then, the worker is reported as paused.
+    pub async fn pause_until_reconciled(&self, worker: Worker) {
+        if !self.allows_deletion() {
+            let workers = &self.replica.repairs().workers;
+            let why = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
+            workers.pause(&self.env, worker, why.to_owned());
+            self.until_reconciled().await;
+            workers.unpause(worker);
+        }
+    }
+
+    /// The same for a request, which waits no longer than its deadline.
+    #[boxed]
+    pub async fn await_reconciliation(&self) -> Result<(), ClusterError> {
+        if self.allows_deletion() {
+            return Ok(());
+        }
+        let deadline = Duration::from_millis(self.limits.request_deadline_ms);
+        let waited = self.env.timeout(deadline, self.until_reconciled()).await;
+        waited.map_err(|_| ClusterError::Unreached)
+    }
+
+    /// Returns when a write to the bucket cannot reach a shard that has lost both its keys and its fence.
+    pub async fn await_writable(&self, bucket: BucketId) -> Result<(), ClusterError> {
+        match self.recovery.now().is_pending() {
+            true => self.await_reliable_map(bucket).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Whether this node may give a row of an object key a new ballot in this partition.
+    pub(crate) fn allows_settle(&self, partition: Partition) -> bool {
+        let may_be_outdated = self.recovery.is_metadata_suspect() && self.recovery.damaged().contains(&partition);
+        self.recovery.now().allows_write::<NodeRules>(may_be_outdated)
+    }
+
+    /// Whether a request about an object key has to wait for the reconciliation, because it starts to settle a row.
+    pub(super) fn defers<V>(&self, place: &Place, request: &Request<V>) -> bool {
+        matches!(request, Request::Prepare { .. }) && !self.allows_settle(place.partition)
+    }
+
+    /// Whether an unreconciled force may have rolled back the partition of these rows.
+    pub fn is_damaged(&self, placement: &Placement) -> bool {
+        self.recovery.damaged().contains(&self.partition_of(placement))
+    }
+
+    #[boxed]
+    async fn await_reliable_map(&self, bucket: BucketId) -> Result<(), ClusterError> {
+        let map = self.read_shard_map(bucket).await?;
+        let is_damaged = |placement| self.is_damaged(&placement);
+        let mut shards = map.gates().into_iter();
+        let may_be_misrouted = is_damaged(Placement::System) && shards.any(|id| is_damaged(Placement::Index(id, 0)));
+        match self.recovery.now().allows_write::<NodeRules>(may_be_misrouted) {
+            true => Ok(()),
+            false => self.await_reconciliation().await,
+        }
+    }
+
+    #[boxed]
+    async fn until_reconciled(&self) {
+        let mut changes = self.recovery.changes();
+        while self.recovery.now().is_pending() {
+            changes.changed().await;
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Routes requests for the rows of a bucket to its [shards](trellis_spec::shard).
+//!
+//! Callers use the bucket's ID in all keys. This module selects the shards, replaces the ID, and adds the header. Requests for a
+//! bucket that has never been split are sent unchanged.
+
+use std::sync::Arc;
+
+use trellis_env::seeded::NodeRules;
+use trellis_env::{Boxed, boxed};
+use trellis_link::Lane;
+use trellis_spec::layout::{Partition, View};
+use trellis_spec::local;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{Address, BucketId, Placement, RowKey};
+use trellis_spec::shard::{
+    Fence, Header, KeySpan, ShardId, ShardMap, destination_member, joint_quorum, position, relocate, row_bound,
+    row_range, shard_of_row,
+};
+
+use super::place::{Place, Spread};
+use crate::coordinator::Coordinator;
+use crate::replica::{Answered, Payload};
+
+/// The shards that a [`Place`] stands for.
+#[derive(Debug)]
+pub(in crate::coordinator) struct ShardRoute {
+    header: Header,
+    /// The destination, while the rows are in the joint stage of a move.
+    destination: Option<Destination>,
+    /// The first higher object key that has another route.
+    end: Option<RowKey>,
+}
+
+#[derive(Debug)]
+struct Destination {
+    place: Place,
+    header: Header,
+    /// Its replicas, by their names in the joint quorum.
+    members: Vec<NodeId>,
+}
+
+impl ShardRoute {
+    /// The destination and the node that a member of the quorum stands for, unless it is a replica of the source.
+    fn destination_of(&self, member: NodeId) -> Option<(&Destination, NodeId)> {
+        let destination = self.destination.as_ref()?;
+        let is_replica = destination.members.contains(&member);
+        is_replica.then(|| (destination, destination_member(member)))
+    }
+
+    /// The node and the partition of such a member.
+    pub(in crate::coordinator) fn destination_replica(&self, member: NodeId) -> Option<(NodeId, Partition)> {
+        let (destination, node) = self.destination_of(member)?;
+        Some((node, destination.place.partition))
+    }
+}
+
+impl Place {
+    /// The same replicas, for requests that carry this header.
+    pub(crate) fn with_header(self, header: Header) -> Place {
+        let (destination, end) = (None, None);
+        let route = Some(Arc::new(ShardRoute {
+            header,
+            destination,
+            end,
+        }));
+        Place { route, ..self }
+    }
+
+    /// The node that a member of the quorum stands for.
+    pub(in crate::coordinator) fn node_of(&self, member: NodeId) -> NodeId {
+        let replica = self.route.as_ref().and_then(|route| route.destination_replica(member));
+        replica.map_or(member, |(node, _)| node)
+    }
+
+    /// The bucket, if its rows are stored under the IDs of shards.
+    pub(in crate::coordinator) fn sharded_bucket(&self) -> Option<BucketId> {
+        Some(self.route.as_ref()?.header.fence.bucket)
+    }
+
+    /// Whether requests need the quorums of two shards.
+    pub(in crate::coordinator) fn is_joint(&self) -> bool {
+        self.route.as_ref().is_some_and(|route| route.destination.is_some())
+    }
+
+    /// The object key at which a scan of this place must stop.
+    pub(in crate::coordinator) fn key_end(&self) -> Option<&RowKey> {
+        self.route.as_ref()?.end.as_ref()
+    }
+
+    /// The row key at which a scan from `from` to `to` must stop, if that is before `to`.
+    pub(in crate::coordinator) fn row_end(&self, from: &[u8], to: &[u8]) -> Option<RowKey> {
+        let end = row_bound(*from.first()?, self.sharded_bucket()?, self.key_end()?);
+        (*end < *to).then_some(end)
+    }
+
+    /// The key under which the first shard of the route stores a row.
+    pub(crate) fn stored_key(&self, row: &[u8]) -> RowKey {
+        let mut key = row.to_vec();
+        if let Some(route) = &self.route {
+            relocate(&mut key, route.header.fence.shard);
+        }
+        key
+    }
+
+    /// Replies can be combined only if they were given under the same views and fences.
+    fn identity(&self) -> (Partition, View, Option<(&Fence, Option<View>)>) {
+        let route = self.route.as_ref().map(|route| {
+            let destination = route.destination.as_ref();
+            (&route.header.fence, destination.map(|shard| shard.place.view))
+        });
+        (self.partition, self.view, route)
+    }
+}
+
+impl Coordinator {
+    /// The place of a row, or of a scan that starts at this key.
+    pub(crate) fn place_row(&self, placement: &Placement, row: &[u8], spread: Spread) -> Place {
+        match shard_of_row(row).and_then(|bucket| self.shard_maps.get(bucket)) {
+            Some(map) => self.place_in(&map, &position(row), spread),
+            None => self.place_of(self.partition_of(placement), spread),
+        }
+    }
+
+    /// The place of a row, for an operation that needs quorums.
+    pub fn place_at(&self, address: &Address) -> Place {
+        self.place_row(&address.placement, &address.key, Spread::Majorities)
+    }
+
+    /// The place of all rows of an object key.
+    pub(crate) fn place_key(&self, bucket: BucketId, key: &[u8], spread: Spread) -> Place {
+        match self.shard_maps.get(bucket) {
+            Some(map) => self.place_in(&map, key, spread),
+            None => self.place_shard(bucket, spread),
+        }
+    }
+
+    /// The replicas of one shard, for requests without a header.
+    pub(crate) fn place_shard(&self, shard: ShardId, spread: Spread) -> Place {
+        self.place_of(self.partition_of(&Placement::Index(shard, 0)), spread)
+    }
+
+    fn place_in(&self, map: &ShardMap, key: &[u8], spread: Spread) -> Place {
+        let route = map.route::<NodeRules>(key);
+        let mut place = self.place_shard(route.shard, spread);
+        let destination = route.joint.map(|shard| {
+            let place = self.place_shard(shard, spread);
+            Destination {
+                members: place.sets.members().into_iter().map(destination_member).collect(),
+                header: map.header::<NodeRules>(shard),
+                place,
+            }
+        });
+        if let Some(destination) = &destination {
+            place.sets = joint_quorum::<NodeRules>(&place.sets, &destination.place.sets);
+        }
+        place.route = Some(Arc::new(ShardRoute {
+            header: map.header::<NodeRules>(route.shard),
+            destination,
+            end: route.scan_end::<NodeRules>().cloned(),
+        }));
+        place
+    }
+
+    /// The new place of a row after a replica has rejected a request, if a view or the shard map has changed.
+    #[boxed]
+    pub(in crate::coordinator) async fn redirect(&self, place: &Place, row: &[u8], answer: &Answer) -> Option<Place> {
+        let Some(id) = shard_of_row(row) else {
+            return self.moved(place);
+        };
+        if place.view.hi < self.recovery.now().forced {
+            // The operation started before a forced layout, so no fence may be left to reject its map.
+            if place.view.hi < self.recovery.metadata_lost() {
+                return None;
+            }
+            self.read_shard_map(id).await.ok()?;
+        }
+        if let Answer::Resharded { bucket, version, .. } = *answer
+            && bucket == id
+        {
+            self.refresh_shard_map(bucket, version).await;
+        }
+        let now = match self.shard_maps.get(id) {
+            Some(map) => self.place_in(&map, &position(row), place.spread),
+            None => self.place_of(place.partition, place.spread),
+        };
+        let has_changed = now.identity() != place.identity();
+        has_changed.then_some(now)
+    }
+
+    /// Calls one member of a place's quorum until it responds.
+    pub(crate) fn call_member(
+        &self,
+        place: &Place,
+        member: NodeId,
+        lane: Lane,
+        call: Call,
+    ) -> Boxed<'static, Answered> {
+        let Some(route) = &place.route else {
+            return self.call(member, lane, place.envelope(call), Payload::Nothing);
+        };
+        let (node, place, header) = match route.destination_of(member) {
+            Some((destination, node)) => (node, &destination.place, &destination.header),
+            None => (member, place, &route.header),
+        };
+        let call = Box::new(relocated(call, header.fence.shard));
+        let envelope = place.envelope(Call::Shard(Box::new(header.clone())));
+        self.call(node, lane, envelope, Payload::Call(call))
+    }
+}
+
+/// Whether an answer may call for [`Coordinator::redirect`].
+pub(in crate::coordinator) fn is_redirection(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(_) | Answer::Resharded { .. })
+}
+
+/// Addresses a client's request to a shard. Maintenance requests already have the keys under which rows are stored.
+fn relocated(mut call: Call, shard: ShardId) -> Call {
+    if let Call::Row { gate, .. } | Call::Scan { gate, .. } | Call::Summarize { gate, .. } = &mut call {
+        gate.iter_mut().for_each(|gate| relocate(gate, shard));
+    }
+    if let Call::Local(local::Request::Read { gate: Some(gate), .. }) = &mut call {
+        relocate(gate, shard);
+    }
+    if let Call::Row { key, .. } | Call::Local(local::Request::Read { key, .. } | local::Request::Confirm { key, .. }) =
+        &mut call
+    {
+        relocate(key, shard);
+    } else if let Call::Key { key, .. } = &mut call {
+        key.bucket = shard;
+    } else if let Call::ListCurrent(range) | Call::ListCurrentHeads(range) | Call::ListVersions { range, .. } =
+        &mut call
+    {
+        range.bucket = shard;
+    } else if let Call::Search(request) = &mut call {
+        request.range.bucket = shard;
+    } else if let Call::Scan { from, to, .. } | Call::Summarize { from, to, .. } | Call::Skip { from, to, .. } =
+        &mut call
+    {
+        if (to.first(), shard_of_row(to)) == (from.first(), shard_of_row(from)) {
+            relocate(to, shard);
+        } else {
+            // The end of a table is not a key of the bucket.
+            let all = KeySpan {
+                from: RowKey::new(),
+                to: None,
+            };
+            *to = row_range(from[0], shard, &all).1;
+        }
+        relocate(from, shard);
+    }
+    call
+}

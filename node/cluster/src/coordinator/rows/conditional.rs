@@ -1,0 +1,120 @@
+//! Conditional writes of rows. One that loses to a rival begins again after a pause ([`crate::coordinator::quorum::retry`]).
+
+use std::ops::ControlFlow;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::gate::Gate;
+use trellis_spec::register::{Accepted, Change, Conditional, ConditionalOutcome, Decision, OpId};
+use trellis_spec::row::{Placement, Row, Swap};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::trace::Guarded;
+
+use super::local::Replicas;
+use super::operations::ClusterError;
+use crate::coordinator::routing::place::Target;
+use crate::coordinator::{Contention, Coordinator};
+
+/// The result of a guarded change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Swapped {
+    /// The guard held, and this is there now.
+    Written(Accepted<Row>),
+    /// The guard did not hold of this.
+    Refused(Option<Accepted<Row>>),
+}
+
+impl Coordinator {
+    /// A guarded change, in two round trips.
+    #[boxed]
+    pub async fn swap(&self, target: &Target, op: OpId, swap: Swap, until_us: u64) -> Result<Swapped, ClusterError> {
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let turn = self.env.timeout(limit, self.turns.take(&target.address.key)).await;
+        let _turn = turn.map_err(|_| ClusterError::Unreached)?;
+        self.swap_when(target, op, until_us, async { Ok(swap) }).await
+    }
+
+    /// A guarded change of which `decided` will tell; promises are asked for meanwhile. It takes no turn: who holds one
+    /// row's turn while waiting for another row may wait for itself.
+    pub async fn swap_when<E: From<ClusterError>>(
+        &self,
+        target: &Target,
+        op: OpId,
+        until_us: u64,
+        decided: impl Future<Output = Result<Swap, E>>,
+    ) -> Result<Swapped, E> {
+        self.check_clock().await?;
+        let place = self.place_at(&target.address);
+        let change = Later::default();
+        let attempt: Conditional<Row, Later, NodeRules> =
+            Conditional::new(place.sets.clone(), op, change.clone(), until_us);
+        let (first, mut failure) = (self.stamp(Stamp::ZERO), None);
+        let ready = async {
+            match decided.await {
+                Ok(swap) => change.tell(swap),
+                Err(error) => {
+                    failure = Some(error);
+                    ControlFlow::Break(())
+                }
+            }
+        };
+        let ended = self
+            .run_when(target, place, attempt, first, Contention::Expected, ready)
+            .await;
+        if let Some(error) = failure {
+            return Err(error);
+        }
+        let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
+        // A closed gate rejects promises, and so does a versioned gate for an object's row.
+        let rejects_promises = ended.gate == Gate::Closed || (is_object && ended.gate.is_versioned());
+        match ended.outcome {
+            ConditionalOutcome::Written(_) if is_object && ended.gate.invalidates_unversioned_swap::<NodeRules>() => {
+                Err(ClusterError::Unknown.into())
+            }
+            ConditionalOutcome::Refused(_) if is_object && ended.gate.invalidates_unversioned_read::<NodeRules>() => {
+                Err(ClusterError::Gated.into())
+            }
+            ConditionalOutcome::Written(accepted) => {
+                // A site that loses its quorum authorises requests only by confirmed rows.
+                if target.address.placement == Placement::System {
+                    self.confirm(&target.address, accepted.ballot, Replicas::Connected);
+                }
+                Ok(Swapped::Written(accepted))
+            }
+            ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
+            ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
+            ConditionalOutcome::Unknown if ended.full => Err(ClusterError::Full.into()),
+            ConditionalOutcome::Unknown => Err(ClusterError::Unknown.into()),
+            ConditionalOutcome::Unreached if rejects_promises => Err(ClusterError::Gated.into()),
+            ConditionalOutcome::Unreached if ended.full => Err(ClusterError::Full.into()),
+            ConditionalOutcome::Unreached => Err(ClusterError::Unreached.into()),
+        }
+    }
+}
+
+/// A guarded change that is told while its promises are on their way. The driver lets no promise through before that.
+#[derive(Clone, Default)]
+struct Later(Arc<OnceLock<Swap>>);
+
+impl Later {
+    fn tell(&self, swap: Swap) -> ControlFlow<()> {
+        match self.0.set(swap) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    }
+}
+
+impl Change<Row> for Later {
+    fn decide(&self, current: Option<&Accepted<Row>>) -> Decision<Row> {
+        self.0.get().map_or(Decision::Refuse, |swap| swap.decide(current))
+    }
+}
+
+impl Guarded for Later {
+    fn swap(&self) -> Option<&Swap> {
+        self.0.get()
+    }
+}

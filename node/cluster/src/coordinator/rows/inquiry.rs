@@ -1,0 +1,114 @@
+//! The quorum operation that determines whether a version is dead, so that its blocks can be collected.
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::block::{Finding, Inquiry, Names};
+use trellis_spec::gate::Gate;
+use trellis_spec::listing::Counted;
+use trellis_spec::recovery::must_search_versions;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Row, VersionId, VersionedKey, successor};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::RowId;
+use trellis_spec::version::VersionId::Null;
+use trellis_spec::version::attempts::must_read_log;
+
+use super::operations::ClusterError;
+use crate::coordinator::routing::place::Target;
+use crate::coordinator::{Contention, Coordinator, Ended};
+use crate::replica::summary::Span;
+
+impl Coordinator {
+    /// Is a version dead, that is named by the row `owner` and was to be proposed until `until_us`?
+    pub async fn inquire(&self, owner: &Address, version: VersionId, until_us: u64) -> Finding<Row> {
+        self.inquire_among(owner, version, until_us, Contention::Expected).await
+    }
+
+    /// The same for work in the background: nobody can say while a client changes the row.
+    pub(crate) async fn inquire_aside(&self, owner: &Address, version: VersionId, until_us: u64) -> Finding<Row> {
+        self.inquire_among(owner, version, until_us, Contention::GivesWay).await
+    }
+
+    #[boxed]
+    async fn inquire_among(
+        &self,
+        owner: &Address,
+        version: VersionId,
+        until_us: u64,
+        contention: Contention,
+    ) -> Finding<Row> {
+        let recovery = self.recovery.now();
+        let Ended { outcome, gate, .. } = self.inquire_row(owner, version, until_us, contention).await;
+        let Some(key) = owner.versioned_key().filter(|_| matches!(outcome, Finding::Dead(_))) else {
+            return outcome;
+        };
+        let log = key.attempt_log(version);
+        let may_be_shared = must_read_log::<NodeRules>(gate) && key.version(Null) == *owner;
+        if may_be_shared {
+            match self.read(&Target::of(log.clone()), Fetch::Head).await {
+                Ok(found) if found.live().is_none() => {}
+                Ok(found) => return found.accepted.map_or(Finding::Unreached, Finding::Alive),
+                Err(_) => return Finding::Unreached,
+            }
+        }
+        let relies_on_log = may_be_shared || log == *owner;
+        let must_search = relies_on_log && must_search_versions::<NodeRules>(self.recovery.predates_force(until_us));
+        if must_search && self.is_in_some_version(&key, version).await != Ok(false) {
+            return Finding::Unreached;
+        }
+        match recovery.proves_absence::<NodeRules>(self.recovery.now()) {
+            true => outcome,
+            false => Finding::Unreached,
+        }
+    }
+
+    /// Whether any row of the key may store the object, whatever its attempt log lists.
+    #[boxed]
+    async fn is_in_some_version(&self, key: &VersionedKey, object: VersionId) -> Result<bool, ClusterError> {
+        let only = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
+        let stamped = (successor(&key.versions()).unwrap_or_default(), key.versions());
+        for (to, from) in [only(key.row(RowId::Current)), only(key.version(Null)), stamped] {
+            let mut span = Span {
+                placement: key.placement(),
+                from,
+                to,
+                limit: self.limits.scan_max_rows,
+                gate: None,
+            };
+            loop {
+                let page = self.list_as_it_is(&span, Counted::All).await?.page;
+                if page.live().any(|(_, row)| row.names(object)) {
+                    return Ok(true);
+                }
+                let Some(bound) = page.bound else { break };
+                span.from = bound;
+            }
+        }
+        Ok(false)
+    }
+
+    /// The inquiry on this one row, regardless of restored versions that share the object.
+    #[boxed]
+    pub(crate) async fn inquire_row(
+        &self,
+        owner: &Address,
+        version: VersionId,
+        until_us: u64,
+        contention: Contention,
+    ) -> Ended<Finding<Row>> {
+        let recovery = self.recovery.now();
+        if !recovery.allows_deletion::<NodeRules>() {
+            // The inquiry itself would write a tombstone, possibly to a shard that does not own the key.
+            let (outcome, gate, full) = (Finding::Unreached, Gate::default(), false);
+            return Ended { outcome, gate, full };
+        }
+        let place = self.place_at(owner);
+        let inquiry: Inquiry<Row, NodeRules> = Inquiry::new(place.sets.clone(), owner.clone(), version, until_us);
+        let target = Target::of(owner.clone());
+        let mut ended = self.run(&target, place, inquiry, Stamp::ZERO, contention).await;
+        if !recovery.proves_absence::<NodeRules>(self.recovery.now()) {
+            ended.outcome = Finding::Unreached;
+        }
+        ended
+    }
+}

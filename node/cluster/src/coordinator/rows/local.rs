@@ -1,0 +1,184 @@
+//! The coordinator's side of [local reads](trellis_spec::local): requests for reports, confirmations, and the detection of a
+//! lost quorum.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::{Lane, SINCE_LOCAL_READS};
+use trellis_spec::local::{Mode, Report, Request, Response};
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Row};
+use trellis_spec::stamp::Stamp;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::routing::place::{Place, Target};
+
+/// How long a request waits for a connection to a replica that has not failed before, until it counts as unreachable.
+const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+/// How often a request that waits for a quorum checks the connections.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How long a replica may take to respond if there is no quorum to fall back to.
+const LAST_RESORT_WITHIN: Duration = Duration::from_secs(1);
+
+/// The replicas that a message about a local read is sent to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replicas {
+    /// The one with the lowest latency.
+    Nearest,
+    /// All that are connected.
+    Connected,
+}
+
+/// A report from one replica.
+#[derive(Debug)]
+pub struct LocalRow {
+    pub report: Report<Row>,
+    /// Whether it is about the null version of a key that has no current row.
+    pub is_legacy: bool,
+}
+
+impl Coordinator {
+    /// Reads a row from a single replica. Returns `None` unless a report meets the mode's guarantee. `legacy_mode` applies
+    /// instead to the null version of a key that has no current row.
+    pub async fn read_local(
+        &self,
+        target: &Target,
+        fetch: Fetch,
+        (mode, legacy_mode): (Mode, Mode),
+        replicas: Replicas,
+    ) -> Option<LocalRow> {
+        let is_usable = |row: &LocalRow| {
+            let mode = if row.is_legacy { legacy_mode } else { mode };
+            mode.accepts::<Row, NodeRules>(&row.report)
+        };
+        self.first_report(target, fetch, mode.max_stale_ms(), replicas, &is_usable)
+            .await
+    }
+
+    /// Reads a row that is written only once, from the nearest replica if that has it. Every copy has the same value.
+    pub async fn read_immutable(&self, target: &Target) -> Option<Row> {
+        let is_live = |row: &LocalRow| (row.report.accepted.as_ref()).is_some_and(|row| row.content.live().is_some());
+        let row = self.first_report(target, Fetch::Full, u64::MAX, Replicas::Nearest, &is_live);
+        row.await?.report.accepted?.content.live().cloned()
+    }
+
+    #[boxed]
+    async fn first_report<'a>(
+        &'a self,
+        target: &'a Target,
+        fetch: Fetch,
+        max_stale_ms: u64,
+        replicas: Replicas,
+        is_usable: &'a (dyn Fn(&LocalRow) -> bool + Sync),
+    ) -> Option<LocalRow> {
+        let place = self.place_at(&target.address);
+        let nodes = self.local_replicas(&place, replicas);
+        let within = match replicas {
+            Replicas::Nearest => {
+                let round_trip = self.round_trip_to(*nodes.first()?).unwrap_or_default();
+                Duration::from_millis(self.limits.patience_ms).max(round_trip * 2)
+            }
+            Replicas::Connected => LAST_RESORT_WITHIN,
+        };
+        let call = Call::Local(Request::Read {
+            key: target.address.key.clone(),
+            gate: target.gate.clone(),
+            fetch,
+            max_stale_ms,
+        });
+        let read = |answer| {
+            let Answer::Local(Response::Report { report, is_legacy }) = answer else {
+                return None;
+            };
+            Some(LocalRow { report, is_legacy }).filter(is_usable)
+        };
+        let asked = nodes.into_iter().map(|node| (node, call.clone()));
+        let is_enough = |told: &Told<LocalRow>| !told.is_empty();
+        let told = self.poll(&place, Lane::Control, asked, within, read, is_enough).await;
+        told.into_values().next()
+    }
+
+    /// Tells replicas that a majority has accepted this ballot, without waiting. A lost confirmation costs one quorum read.
+    pub fn confirm(&self, address: &Address, ballot: Stamp, replicas: Replicas) {
+        let place = self.place_at(address);
+        let confirm = |node| {
+            let key = address.key.clone();
+            self.call_member(
+                &place,
+                node,
+                Lane::Control,
+                Call::Local(Request::Confirm { key, ballot }),
+            )
+        };
+        let calls = join_all(self.local_replicas(&place, replicas).into_iter().map(confirm));
+        let (env, limit) = (self.env.clone(), Duration::from_millis(self.limits.linger_ms));
+        let task = async move { drop(env.timeout(limit, calls).await) };
+        self.env.spawner.spawn("confirm", Box::pin(task));
+    }
+
+    /// The replicas that can serve local reads, nearest first. There are none in the joint stage of a move.
+    fn local_replicas(&self, place: &Place, replicas: Replicas) -> Vec<NodeId> {
+        let mut nodes = self.nearest_first(place.sets.members());
+        nodes.retain(|node| {
+            !place.is_joint() && self.is_connected(*node) && self.calls.speaks(*node, SINCE_LOCAL_READS)
+        });
+        if replicas == Replicas::Nearest {
+            nodes.truncate(1);
+        }
+        nodes
+    }
+
+    fn is_connected(&self, node: NodeId) -> bool {
+        node == self.me() || self.round_trip_to(node).is_some()
+    }
+
+    /// Runs `quorum`, an operation on this row, and tries `offline` if no quorum can be reached. That is usually known from the
+    /// connections, long before the operation's deadline.
+    pub async fn or_offline<T>(
+        &self,
+        address: &Address,
+        quorum: impl Future<Output = T>,
+        is_unreached: impl Fn(&T) -> bool,
+        offline: impl Future<Output = Option<T>>,
+    ) -> T {
+        let mut quorum = pin!(quorum);
+        let result = tokio::select! {
+            biased;
+            result = &mut quorum => Some(result),
+            () = self.lose_quorum(address) => None,
+        };
+        match result {
+            Some(result) if !is_unreached(&result) => result,
+            result => match (offline.await, result) {
+                (Some(result), _) | (None, Some(result)) => result,
+                (None, None) => quorum.await,
+            },
+        }
+    }
+
+    /// Returns when too few replicas of the row are connected. Idle nodes of a large cluster connect only on demand.
+    async fn lose_quorum(&self, address: &Address) {
+        let started = self.env.clock.monotonic();
+        loop {
+            let (place, away) = (self.place_at(address), self.replica.repairs().contact.away(|_| true));
+            let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_WITHIN;
+            let vote = |member| {
+                let node = place.node_of(member);
+                match !self.is_connected(node) && (has_waited || away.contains(&node)) {
+                    true => Vote::No,
+                    false => Vote::Open,
+                }
+            };
+            if place.sets.verdict(vote) == Verdict::Impossible {
+                return;
+            }
+            self.env.clock.sleep(CHECK_EVERY).await;
+        }
+    }
+}

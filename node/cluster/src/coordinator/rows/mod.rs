@@ -1,0 +1,7 @@
+//! Operations on a single row.
+
+pub(crate) mod conditional;
+pub(crate) mod inquiry;
+pub(crate) mod local;
+pub(crate) mod operations;
+pub(crate) mod stored;

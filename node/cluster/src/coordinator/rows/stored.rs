@@ -1,0 +1,134 @@
+//! Operations on the rows that background workers find in this node's replicas. The keys of such rows can have a shard's ID.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, Reply, Request, Settle, SettleOutcome};
+use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, gate_of};
+use trellis_spec::shard::{self, Fence, position, relocate};
+use trellis_spec::stamp::Stamp;
+
+use crate::common::keyspace::CellsError;
+use crate::coordinator::routing::place::{Place, Spread, Subject};
+use crate::coordinator::{Contention, Coordinator};
+
+impl Coordinator {
+    /// This node's fence for the shard of a stored row. Without it, requests for the row are rejected by the other replicas.
+    pub(crate) fn local_fence(&self, partition: Partition, stored: &[u8]) -> Option<Fence> {
+        shard::shard_of_row(stored)?;
+        self.replica.fence_of_row(self.replica.epoch(partition)?, stored).ok()?
+    }
+
+    /// The key of a stored row with its bucket's ID.
+    pub fn logical_key(&self, partition: Partition, stored: &[u8]) -> RowKey {
+        let mut key = stored.to_vec();
+        if let Some(fence) = self.local_fence(partition, stored) {
+            relocate(&mut key, fence.bucket);
+        }
+        key
+    }
+
+    /// The place that serves a stored row now, and the row's key for operations there.
+    pub(crate) fn place_stored(&self, partition: Partition, stored: &[u8], spread: Spread) -> (Place, RowKey) {
+        let mut key = stored.to_vec();
+        let Some(fence) = self.local_fence(partition, stored) else {
+            return (self.place_of(partition, spread), key);
+        };
+        relocate(&mut key, fence.bucket);
+        (self.place_key(fence.bucket, &position(stored), spread), key)
+    }
+
+    /// This node's copy of a row, which may be stale; `None` if the node is not one of its replicas.
+    pub fn local_row(&self, address: &Address, fetch: Fetch) -> Result<Option<Cell<Row>>, CellsError> {
+        let place = self.place_at(address);
+        let Some(epoch) = self.replica.epoch(place.partition) else {
+            return Ok(None);
+        };
+        let cell = self
+            .replica
+            .cells()
+            .load(epoch, &place.stored_key(&address.key), fetch)?;
+        Ok(Some(cell.value))
+    }
+
+    /// Settles a row under a ballot above `above`.
+    #[boxed]
+    pub async fn settle(&self, place: Place, key: &RowKey, above: Stamp, contention: Contention) -> SettleOutcome<Row> {
+        let gate = gate_of(key);
+        let row = Subject {
+            key,
+            gate: gate.as_ref(),
+        };
+        let settle: Settle<Row, NodeRules> = Settle::new(place.sets.clone(), 0);
+        self.run(row, place, settle, self.stamp(above), contention)
+            .await
+            .outcome
+    }
+
+    /// The inline body with this digest, from any replica of its row.
+    #[boxed]
+    pub async fn fetch_inline<'a>(&'a self, row: &'a Address, digest: BlockName) -> Option<Blob> {
+        let (place, limit) = (
+            self.place_at(row),
+            Duration::from_millis(self.limits.request_deadline_ms),
+        );
+        let fetch = |member| {
+            let (key, gate, request) = (row.key.clone(), None, Request::Read(Fetch::Full));
+            self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request })
+        };
+        let mut calls: FuturesUnordered<_> = place.sets.members().into_iter().map(fetch).collect();
+        while let Some((answer, _)) = self.env.timeout(limit, calls.next()).await.ok()? {
+            if let Answer::Row { reply, .. } = answer
+                && let Reply::Row { accepted: Some(held) } = reply
+                && let Content::Value(mut row) = held.content
+                && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
+            {
+                // The request makes each replica verify its copy, and repair it if it is altered.
+                self.linger(calls, self.limits.inline_max_bytes, drop);
+                return Some(body);
+            }
+        }
+        None
+    }
+
+    /// One replica's copy of a stored row, with its inline body. No quorum has confirmed it.
+    #[boxed]
+    pub(crate) async fn fetch_stored(
+        &self,
+        place: &Place,
+        node: NodeId,
+        stored: &RowKey,
+        timeout: Duration,
+    ) -> Option<Accepted<Row>> {
+        let send = |call| {
+            self.env
+                .timeout(timeout, self.call_member(place, node, Lane::Bulk, call))
+        };
+        // Nodes of earlier versions know only this request, but a fence rejects it.
+        if self.local_fence(place.partition, stored).is_none() {
+            let read = Call::Row {
+                key: stored.clone(),
+                gate: None,
+                request: Request::Read(Fetch::Full),
+            };
+            let (answer, _) = send(read).await.ok()?;
+            if let Answer::Row { reply, .. } = answer {
+                let Reply::Row { accepted } = reply else { return None };
+                return accepted;
+            } else if !matches!(answer, Answer::Resharded { .. }) {
+                return None;
+            }
+        }
+        let fetch = Call::Move(shard::Request::Fetch(vec![stored.clone()]));
+        let (Answer::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await.ok()? else {
+            return None;
+        };
+        rows.pop()?
+    }
+}

@@ -1,0 +1,280 @@
+//! Writes and examines [attempt logs](trellis_spec::version::attempts).
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::block::{Dead, Finding};
+use trellis_spec::gate::GateState;
+use trellis_spec::register::{Accepted, Fetch, OpId};
+use trellis_spec::row::{self, Address, Object, Row};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording, RecordingStep};
+use trellis_spec::version::{Version, VersionId, Window};
+
+use super::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
+use crate::coordinator::routing::place::Target;
+use crate::coordinator::rows::conditional::Swapped;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::coordinator::{Contention, Coordinator};
+use crate::replica::versions::convert::version_of;
+
+/// How often an append is repeated after a concurrent one.
+const APPEND_TRIES: usize = 5;
+/// The offsets of spare stamps, as multiples of the time that the last append took.
+const SPARE_OFFSETS: [u64; 4] = [2, 4, 8, 32];
+
+/// How a write relates to the log of an object.
+pub enum LogUse {
+    /// The object is new, and no other coordinator knows it.
+    New,
+    /// The object is that of a multipart upload. Only one coordinator may complete it, so the log must still be as it was read.
+    Exclusive(Option<Accepted<Row>>),
+    /// The object's body belongs to this version.
+    Shared(VersionId),
+}
+
+struct Log {
+    object: row::VersionId,
+    usage: LogUse,
+    /// The log as it was last seen; `None` if it must be read.
+    seen: Option<Option<Accepted<Row>>>,
+}
+
+/// The logs in which one write records its attempts.
+pub struct AttemptLogs {
+    logs: Vec<Log>,
+    /// The logs are written under no later stamp.
+    until_us: u64,
+    /// Whether the attempts write the null version.
+    is_null: bool,
+    /// Recorded stamps that have not been used, in ascending order.
+    spare: Vec<Stamp>,
+    /// How long the last append took, in microseconds.
+    append_us: Option<u64>,
+    /// Whether the write was abandoned because the version whose body it shares has been deleted.
+    pub has_lost_source: bool,
+}
+
+/// What the attempts in a log have achieved.
+pub enum Examined {
+    /// This version stores the object.
+    Stored(Version<Object>),
+    /// No attempt stores the object, and none can any more.
+    Dead(Vec<Dead>),
+    /// Too few replicas responded, or an attempt is still being decided.
+    Undecided,
+}
+
+impl AttemptLogs {
+    /// Returns `None` if there is no log to write.
+    pub fn new(objects: Vec<(row::VersionId, LogUse)>, until_us: u64) -> Option<Self> {
+        let log = |(object, usage)| {
+            let seen = match &usage {
+                LogUse::New => Some(None),
+                LogUse::Exclusive(seen) => Some(seen.clone()),
+                LogUse::Shared(_) => None,
+            };
+            Log { object, usage, seen }
+        };
+        let logs: Vec<Log> = objects.into_iter().map(log).collect();
+        (!logs.is_empty()).then_some(AttemptLogs {
+            logs,
+            until_us,
+            is_null: false,
+            spare: Vec::new(),
+            append_us: None,
+            has_lost_source: false,
+        })
+    }
+
+    /// Starts another operation, which writes either the null version or a stamped one.
+    pub fn start(&mut self, is_null: bool) {
+        self.is_null = is_null;
+        self.spare.clear();
+    }
+
+    /// Returns a stamp above `above` that is in all logs.
+    ///
+    /// A stamp is old by the time it has been recorded, so a steady stream of small writes to the key would reject every attempt.
+    /// A retry therefore also records spare stamps in the near future, and uses the first one that has not passed.
+    #[boxed]
+    pub(in crate::coordinator) async fn next_stamp(
+        &mut self,
+        coordinator: &Coordinator,
+        target: &KeyTarget,
+        above: Stamp,
+    ) -> Result<Stamp, ClusterError> {
+        let fresh = coordinator.stamp(above);
+        self.spare.retain(|spare| *spare > fresh);
+        if self.spare.is_empty() {
+            // Their incarnation is random, so that the issuer need not advance to them.
+            let by = coordinator.env.random_u64();
+            let offsets = self
+                .append_us
+                .iter()
+                .flat_map(|us| SPARE_OFFSETS.map(|factor| factor * us));
+            let times = offsets.map(|offset| fresh.time.saturating_add(offset));
+            let spare = times.filter(|time| *time <= coordinator.latest_us());
+            let mut stamps: Vec<Stamp> = [fresh]
+                .into_iter()
+                .chain(spare.map(|time| Stamp::new(time, by)))
+                .collect();
+            self.record(coordinator, target, &stamps).await?;
+            let now = coordinator.stamp(above);
+            let passed = stamps.partition_point(|stamp| *stamp < now);
+            self.spare = stamps.split_off(passed.min(stamps.len() - 1));
+        }
+        Ok(self.spare.remove(0))
+    }
+
+    async fn record(
+        &mut self,
+        coordinator: &Coordinator,
+        target: &KeyTarget,
+        stamps: &[Stamp],
+    ) -> Result<(), ClusterError> {
+        let started = coordinator.env.clock.monotonic();
+        let attempt = |&stamp| Attempt {
+            id: if self.is_null {
+                VersionId::Null
+            } else {
+                VersionId::Stamped(stamp)
+            },
+            stamp,
+        };
+        let attempts: Vec<Attempt> = stamps.iter().map(attempt).collect();
+        for log in &mut self.logs {
+            let mut recording = Recording::new(match log.usage {
+                LogUse::New | LogUse::Exclusive(_) => Ownership::Own,
+                LogUse::Shared(_) => Ownership::Shared,
+            });
+            loop {
+                match recording.step::<NodeRules>() {
+                    RecordingStep::Append => {
+                        log.append(coordinator, target, &attempts, self.until_us).await?;
+                        recording.on_appended();
+                    }
+                    RecordingStep::VerifySource => recording.on_source(log.is_source_live(coordinator, target).await?),
+                    RecordingStep::Send => break,
+                    RecordingStep::Reject => {
+                        self.has_lost_source = true;
+                        return Err(ClusterError::Unreached);
+                    }
+                }
+            }
+        }
+        let took = coordinator.env.clock.monotonic().saturating_sub(started);
+        self.append_us = Some(u64::try_from(took.as_micros()).unwrap_or(0).max(1000));
+        Ok(())
+    }
+}
+
+impl Log {
+    /// An unknown outcome is reported as `Unreached`, because an entry in a log is invisible to clients.
+    async fn append(
+        &mut self,
+        coordinator: &Coordinator,
+        target: &KeyTarget,
+        attempts: &[Attempt],
+        until_us: u64,
+    ) -> Result<(), ClusterError> {
+        let row = Target::of(target.key.attempt_log(self.object));
+        for _ in 0..APPEND_TRIES {
+            let is_first = matches!((&self.usage, &self.seen), (LogUse::New, Some(None)));
+            let seen = match self.seen.take() {
+                Some(seen) => seen,
+                None => coordinator.read(&row, Fetch::Head).await?.accepted,
+            };
+            let swap = AttemptLog::appending(seen.as_ref(), self.object, attempts);
+            let op = OpId(coordinator.env.random_id());
+            let appended = match is_first {
+                true => {
+                    let content = swap.content;
+                    let written = coordinator.write(&row, op, content.clone(), until_us).await;
+                    written.map(|ballot| {
+                        let base = None;
+                        Swapped::Written(Accepted {
+                            ballot,
+                            op,
+                            base,
+                            content,
+                        })
+                    })
+                }
+                // The caller may hold the turn of the current row.
+                false => coordinator.swap_when(&row, op, until_us, async { Ok(swap) }).await,
+            };
+            match appended {
+                Ok(Swapped::Written(log)) => {
+                    self.seen = Some(Some(log));
+                    return Ok(());
+                }
+                Ok(Swapped::Refused(_)) | Err(ClusterError::Unknown) => {}
+                Err(error) => return Err(error),
+            }
+            if is_first || matches!(self.usage, LogUse::Exclusive(_)) {
+                break;
+            }
+        }
+        Err(ClusterError::Unreached)
+    }
+
+    async fn is_source_live(&self, coordinator: &Coordinator, target: &KeyTarget) -> Result<bool, ClusterError> {
+        let LogUse::Shared(source) = self.usage else {
+            return Ok(true);
+        };
+        let read = KeyCommand::GetVersion(source, Fetch::Head);
+        let outcome = coordinator.run_key(target, read, KeyOptions::default()).await.outcome?;
+        let has_body = |version: &Version<Object>| version.body.object().map(Object::body_owner) == Some(self.object);
+        Ok(matches!(outcome, KeyOutcome::Found(Some(version)) if has_body(&version)))
+    }
+}
+
+impl Coordinator {
+    /// Decides the attempts of the log at `address`, newest first, until one turns out to store the object. An attempt that is
+    /// still in flight is rejected from then on.
+    #[boxed]
+    pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> Examined {
+        let mut proofs = Vec::new();
+        for inquiry in log.inquiries::<NodeRules>(address).into_iter().rev() {
+            let held = match self
+                .inquire_row(&inquiry.row, log.object, inquiry.until, contention)
+                .await
+                .outcome
+            {
+                Finding::Dead(proof) => {
+                    proofs.push(proof);
+                    continue;
+                }
+                Finding::Alive(held) => held,
+                Finding::Unreached => return Examined::Undecided,
+            };
+            return match held.content.live().cloned().and_then(version_of) {
+                Some(version) if version.is_live() => Examined::Stored(version),
+                Some(pending) => {
+                    self.decide_pending(address, pending.stamp).await;
+                    Examined::Undecided
+                }
+                None => Examined::Undecided,
+            };
+        }
+        Examined::Dead(proofs)
+    }
+
+    /// Activates or aborts a pending version. Only a listing would do so otherwise, unless the version is the newest one.
+    async fn decide_pending(&self, log: &Address, stamp: Stamp) {
+        let Some(key) = log.versioned_key() else { return };
+        let gate = GateState::default();
+        let list = KeyCommand::List(Window::at_or_below(stamp, 1));
+        self.run_key(&KeyTarget { key, gate }, list, KeyOptions::default())
+            .await;
+    }
+
+    /// Removes the log that was `read` at `address`, whose attempts are dead. Returns whether it did.
+    pub async fn remove_attempt_log(&self, address: &Address, read: &Accepted<Row>, proofs: &[Dead]) -> bool {
+        let Some(removal) = AttemptLog::removal::<NodeRules>(read, address, proofs) else {
+            return false;
+        };
+        let (row, op) = (Target::of(address.clone()), OpId(self.env.random_id()));
+        matches!(self.swap(&row, op, removal, u64::MAX).await, Ok(Swapped::Written(_)))
+    }
+}

@@ -1,0 +1,381 @@
+//! Drives an [`Operation`] of the versioning protocol on one key.
+
+pub(crate) mod attempt_log;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use trellis_env::seeded::NodeRules;
+use trellis_env::{Boxed, boxed};
+use trellis_link::Lane;
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::machine::Machine;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::register::{Accepted, Audience, Content, Fetch, OpId, Reply, Request as RowRequest};
+use trellis_spec::row::{Object, ObjectChange, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
+
+use super::quorum::retry::Tries;
+use super::quorum::trouble::{Trouble, proposes};
+use super::routing::place::{Place, Spread};
+use super::routing::route::is_redirection;
+use super::rows::operations::ClusterError;
+use super::versions::attempt_log::AttemptLogs;
+use super::{Contention, Coordinator, Heard};
+
+/// An operation on a key of a versioned bucket.
+pub type KeyCommand = version::Command<Object, ObjectChange>;
+/// Its result.
+pub type KeyOutcome = version::Outcome<Object>;
+
+/// A key of a versioned bucket, and the bucket's gate as this node knows it.
+#[derive(Debug, Clone)]
+pub struct KeyTarget {
+    pub key: VersionedKey,
+    pub gate: GateState,
+}
+
+/// How an operation is run.
+pub struct KeyOptions<'a> {
+    /// The operation ID of a write.
+    pub op: OpId,
+    /// The operation uses no later stamp.
+    pub until_us: u64,
+    /// Whether every replica must take part, rather than a quorum.
+    pub needs_all_replicas: bool,
+    /// The logs that must contain each creation stamp before it is used.
+    pub logs: Option<&'a mut AttemptLogs>,
+}
+
+impl Default for KeyOptions<'_> {
+    fn default() -> Self {
+        KeyOptions {
+            op: OpId::default(),
+            until_us: u64::MAX,
+            needs_all_replicas: false,
+            logs: None,
+        }
+    }
+}
+
+/// The end of an operation.
+pub struct KeyResult {
+    /// Never `Gated`, `Unknown` or `Unavailable`, which are errors.
+    pub outcome: Result<KeyOutcome, ClusterError>,
+    /// The gate, as the replicas reported it.
+    pub gate: Gate,
+    /// The last stamp that the operation used.
+    pub stamp: Stamp,
+    /// The attempts of a PUT that were abandoned, and should be retracted.
+    pub rejected: Vec<Stamp>,
+    /// The row that holds the current version and its ballot, if the last round was a read on which a quorum agreed.
+    pub chosen: Option<(RowId, Stamp)>,
+}
+
+/// The state of the driver.
+struct Driver<'a> {
+    coordinator: &'a Coordinator,
+    target: &'a KeyTarget,
+    options: KeyOptions<'a>,
+    operation: Operation<Object, ObjectChange, NodeRules>,
+    place: Place,
+    contention: Contention,
+    calls: FuturesUnordered<Boxed<'static, Heard>>,
+    trouble: Trouble,
+    stamp: Stamp,
+    /// Why a stamp could not be supplied.
+    failure: Option<ClusterError>,
+    round: u32,
+    /// The rows that replicas without a disagreement reported as current in this round.
+    current: BTreeMap<NodeId, (RowId, Stamp)>,
+}
+
+impl Coordinator {
+    /// Runs an operation to its end.
+    #[boxed]
+    pub async fn run_key<'a>(
+        &'a self,
+        target: &'a KeyTarget,
+        command: KeyCommand,
+        options: KeyOptions<'a>,
+    ) -> KeyResult {
+        let (is_write, contended_row) = effect(&command);
+        let failed = |error| KeyResult {
+            outcome: Err(error),
+            gate: Gate::Open,
+            stamp: Stamp::ZERO,
+            rejected: Vec::new(),
+            chosen: None,
+        };
+        if is_write && let Err(error) = self.check_clock().await {
+            return failed(error);
+        }
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let _turn = match contended_row {
+            Some(row) => match self.env.timeout(limit, self.turns.take(&target.key.row(row).key)).await {
+                Ok(turn) => Some(turn),
+                Err(_) => return failed(ClusterError::Unreached),
+            },
+            None => None,
+        };
+        let spread = match options.needs_all_replicas {
+            true => Spread::Everybody,
+            false => Spread::Majorities,
+        };
+        let place = self.place_key(target.key.bucket, &target.key.key, spread);
+        let driver = Driver {
+            coordinator: self,
+            target,
+            operation: Operation::new(command, place.sets.clone(), options.op, options.until_us),
+            options,
+            place,
+            contention: match is_write && contended_row.is_none() {
+                true => Contention::Unlikely,
+                false => Contention::Expected,
+            },
+            calls: FuturesUnordered::new(),
+            trouble: Trouble::default(),
+            stamp: Stamp::ZERO,
+            failure: None,
+            round: 0,
+            current: BTreeMap::new(),
+        };
+        driver.run().await
+    }
+
+    /// Replaces a version with a tombstone if its sole replica has lost its metadata. Returns whether it did.
+    #[boxed]
+    pub async fn discard_version<'a>(&'a self, target: &'a KeyTarget, id: VersionId) -> bool {
+        let place = self.place_key(target.key.bucket, &target.key.key, Spread::Majorities);
+        let Some(node) = self.replica.sole_replica(place.partition) else {
+            return false;
+        };
+        let (limit, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
+        // The first rejection reports the ceiling.
+        for _ in 0..2 {
+            let tombstone = RowRequest::Write(Accepted {
+                ballot: self.stamp(above),
+                op: OpId(self.env.random_id()),
+                base: None,
+                content: Content::Tombstone,
+            });
+            let (key, gate, request) = (
+                target.key.clone(),
+                target.gate,
+                Request::Row(RowId::Version(id), tombstone),
+            );
+            let answered = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
+            let Ok((Answer::Key { response, .. }, _)) = self.env.timeout(limit, answered).await else {
+                return false;
+            };
+            let Response::Version { reply, .. } = response else {
+                return false;
+            };
+            let Reply::Nack { seen } = reply else {
+                return reply == Reply::Accept;
+            };
+            above = seen;
+        }
+        false
+    }
+}
+
+/// Whether a command changes the key on behalf of a client, and the row on which it runs a compare-and-swap.
+fn effect(command: &KeyCommand) -> (bool, Option<RowId>) {
+    match command {
+        KeyCommand::Put(_) | KeyCommand::PutNull(_) => (true, None),
+        KeyCommand::PutIf(..) | KeyCommand::PutNullIf(..) => (true, Some(RowId::Current)),
+        KeyCommand::DeleteVersion(id, _)
+        | KeyCommand::DeleteVersionIf(id, ..)
+        | KeyCommand::ChangeLock(id, _)
+        | KeyCommand::Amend(id, _) => (true, Some(RowId::Version(*id))),
+        KeyCommand::Get(_)
+        | KeyCommand::GetVersion(..)
+        | KeyCommand::List(_)
+        | KeyCommand::Reconcile
+        | KeyCommand::Retract(_) => (false, None),
+    }
+}
+
+/// The row that determines the current version, according to a replica's response to a read.
+fn current_in(response: &Response<Object>) -> Option<(RowId, Stamp)> {
+    let Response::Current {
+        reply: Reply::Row { accepted },
+        agrees: true,
+        null,
+    } = response
+    else {
+        return None;
+    };
+    let legacy = || Some((RowId::Version(VersionId::Null), null.as_ref()?.ballot));
+    accepted
+        .as_ref()
+        .map(|row| (RowId::Current, row.ballot))
+        .or_else(legacy)
+}
+
+impl Driver<'_> {
+    async fn run(mut self) -> KeyResult {
+        let coordinator = self.coordinator;
+        let mut deadline = coordinator.deadline();
+        let mut timeout = coordinator.patience(&self.place);
+        let mut tries = Tries::new(coordinator.env.clock.monotonic());
+        let mut step = self.supply_stamp(Stamp::ZERO, true, Input::Start).await;
+        let outcome = loop {
+            step = match step {
+                Step::Done(outcome) => break outcome,
+                Step::Send {
+                    round,
+                    audience,
+                    request,
+                } => {
+                    let is_deferred = matches!(&request, Request::Row(_, row) if coordinator.defers(&self.place, row));
+                    if is_deferred && coordinator.await_reconciliation().await.is_err() {
+                        step = self.operation.on(Input::Deadline);
+                        continue;
+                    }
+                    timeout = coordinator.patience(&self.place);
+                    self.send(round, audience, &request);
+                    Step::Wait
+                }
+                Step::NeedStamp {
+                    above,
+                    is_retry,
+                    is_creation,
+                } => {
+                    if is_retry {
+                        coordinator.pause(&mut tries, self.contention).await;
+                    }
+                    self.supply_stamp(above, is_creation, Input::Stamp).await
+                }
+                // The deadline comes first, so that a key that is reconciled again and again cannot postpone it.
+                Step::Wait => tokio::select! {
+                    biased;
+                    () = &mut deadline => self.operation.on(Input::Deadline),
+                    Some(heard) = self.calls.next() => match is_redirection(&heard.2) {
+                        true => self.on_redirection(heard).await,
+                        false => self.on_answer(heard),
+                    },
+                    () = &mut timeout => {
+                        timeout = coordinator.patience(&self.place);
+                        let is_hopeless = self.trouble.is_hopeless(&self.place.sets);
+                        self.operation.on(if is_hopeless { Input::Deadline } else { Input::Timeout })
+                    }
+                },
+            };
+        };
+        self.finish(outcome)
+    }
+
+    async fn supply_stamp(
+        &mut self,
+        above: Stamp,
+        is_creation: bool,
+        input: fn(Stamp) -> Input<Object>,
+    ) -> Step<Object> {
+        let above = above.max(self.stamp);
+        let stamp = match self.options.logs.as_mut().filter(|_| is_creation) {
+            Some(logs) => logs.next_stamp(self.coordinator, self.target, above).await,
+            None => Ok(self.coordinator.stamp(above)),
+        };
+        match stamp {
+            Ok(stamp) if stamp.time <= self.options.until_us => {
+                self.stamp = stamp;
+                self.operation.on(input(stamp))
+            }
+            failed => {
+                self.failure = Some(failed.err().unwrap_or(ClusterError::Unreached));
+                self.operation.on(Input::Deadline)
+            }
+        }
+    }
+
+    fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
+        let coordinator = self.coordinator;
+        let is_proposal = matches!(request, Request::Row(_, request) if proposes(request));
+        self.trouble.next_round(round, is_proposal);
+        self.round = round;
+        self.current.clear();
+        let (nodes, with_body) = coordinator.recipients(&self.place, audience);
+        for (rank, node) in nodes.into_iter().enumerate() {
+            let request = match request {
+                Request::Row(row, RowRequest::Read(Fetch::Full)) if rank >= with_body => {
+                    Request::Row(*row, RowRequest::Read(Fetch::Head))
+                }
+                Request::Row(..) | Request::Scan(_) => request.clone(),
+            };
+            let (key, gate) = (self.target.key.clone(), self.target.gate);
+            let answered = coordinator.call_member(&self.place, node, Lane::Control, Call::Key { key, gate, request });
+            self.calls
+                .push(Box::pin(async move { (round, node, answered.await.0) }));
+        }
+    }
+
+    async fn on_redirection(&mut self, heard: Heard) -> Step<Object> {
+        let row = self.target.key.row(RowId::Current).key;
+        let Some(moved) = self.coordinator.redirect(&self.place, &row, &heard.2).await else {
+            return self.on_answer(heard);
+        };
+        self.place = moved;
+        self.operation.on(Input::View(self.place.sets.clone()))
+    }
+
+    fn on_answer(&mut self, (round, node, answer): Heard) -> Step<Object> {
+        let is_reply = self.trouble.note(round, node, &answer);
+        if is_reply && let Answer::Key { response, .. } = answer {
+            if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
+                self.coordinator.observe(reply);
+            }
+            if round == self.round {
+                self.current.extend(current_in(&response).map(|row| (node, row)));
+            }
+            self.operation.on(Input::Response(round, node, response))
+        } else if self.trouble.is_over(&self.place.sets) {
+            self.operation.on_abstention()
+        } else {
+            Step::Wait
+        }
+    }
+
+    fn chosen(&self) -> Option<(RowId, Stamp)> {
+        let newest = self.current.values().max_by_key(|(_, ballot)| *ballot)?;
+        let vote = |node| match self.current.get(&node) == Some(newest) {
+            true => Vote::Yes,
+            false => Vote::No,
+        };
+        (self.place.sets.verdict(vote) == Verdict::Reached).then_some(*newest)
+    }
+
+    fn finish(self, outcome: KeyOutcome) -> KeyResult {
+        let chosen = self.chosen();
+        let (is_gated, has_proposed) = (self.trouble.is_gated, self.trouble.has_proposed());
+        let ended = self.coordinator.end(outcome, self.trouble, &self.place, self.calls);
+        let outcome = match ended.outcome {
+            KeyOutcome::Gated => Err(ClusterError::Gated),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if ended.full => Err(ClusterError::Full),
+            KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(ClusterError::Unreached)),
+            outcome @ (KeyOutcome::Written(_)
+            | KeyOutcome::PreconditionFailed(_)
+            | KeyOutcome::Found(_)
+            | KeyOutcome::Listed(_)
+            | KeyOutcome::Deleted(_)
+            | KeyOutcome::Amended(_)
+            | KeyOutcome::Completed
+            | KeyOutcome::Denied(_)
+            | KeyOutcome::NoSuchVersion) => Ok(outcome),
+        };
+        KeyResult {
+            outcome,
+            gate: ended.gate,
+            stamp: self.stamp,
+            rejected: self.operation.rejected_attempts().to_vec(),
+            chosen,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Webhooks as the configuration names them.
+
+use std::path::{Path, PathBuf};
+
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use trellis_env::secret_file;
+
+/// The default limit of queued events. Each takes several hundred bytes, plus the user metadata of its object.
+const QUEUE_MAX: u64 = 100_000;
+const NAME_MAX_BYTES: usize = 64;
+
+/// Somebody who can be told of changes of objects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WebhookConfig {
+    /// Its name in `arn:minio:sqs::NAME:webhook`.
+    pub name: String,
+    /// The `http://` or `https://` URL to post events to. A `user:password@` in it is sent as Basic authorization.
+    pub url: String,
+    /// A file with the value of the header `Authorization`, or with a token alone.
+    #[serde(default)]
+    pub authorization_file: Option<PathBuf>,
+    /// A file with the certificates of the authorities that it is trusted by, in place of those that the system knows.
+    #[serde(default)]
+    pub ca_file: Option<PathBuf>,
+    /// The maximum number of queued events of one bucket. All buckets together hold at most twice as many.
+    #[serde(default = "queue_max")]
+    pub queue_max: u64,
+}
+
+/// The same, ready to be used.
+#[derive(Debug, Clone)]
+pub struct Webhook {
+    /// Its name.
+    pub name: String,
+    pub(super) url: Uri,
+    pub authorization: Option<String>,
+    pub(super) ca_file: Option<PathBuf>,
+    pub(super) queue_max: u64,
+}
+
+/// A webhook that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("webhook {name}: {problem}")]
+pub struct BadWebhook {
+    name: String,
+    problem: String,
+}
+
+fn queue_max() -> u64 {
+    QUEUE_MAX
+}
+
+impl WebhookConfig {
+    /// `NAME=URL`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
+        let webhook = WebhookConfig {
+            name: name.to_owned(),
+            url: url.to_owned(),
+            authorization_file: None,
+            ca_file: None,
+            queue_max: QUEUE_MAX,
+        };
+        webhook.check().map(|_| webhook)
+    }
+
+    /// Relative paths start at the folder of the configuration.
+    pub fn start_at(&mut self, folder: &Path) {
+        for file in [&mut self.authorization_file, &mut self.ca_file].into_iter().flatten() {
+            *file = folder.join(&*file);
+        }
+    }
+
+    /// Is it as it has to be, as far as can be seen without its files?
+    pub fn check(&self) -> Result<Uri, String> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if self.name.is_empty() || self.name.len() > NAME_MAX_BYTES || !self.name.bytes().all(is_plain) {
+            return Err("the name must consist of 1 to 64 letters, digits, hyphens, underscores and dots".to_owned());
+        }
+        let invalid = |rule: &str| format!("invalid URL {:?}: {rule}", redacted(&self.url));
+        let encoding = "check the host and port, and percent-encode special characters in the user name and password";
+        let url: Uri = self.url.parse().map_err(|_| invalid(encoding))?;
+        let is_known = matches!(url.scheme_str(), Some("http" | "https"));
+        let Some(authority) = url
+            .authority()
+            .filter(|authority| is_known && !authority.host().is_empty())
+        else {
+            return Err(invalid("it must start with http:// or https:// and a host"));
+        };
+        let (credentials, address) = split_credentials(authority.as_str());
+        // A `/`, `?` or `#` in a password ends the authority early, and the start of the password then looks like a port.
+        if address.trim_end_matches(':') != authority.host() && authority.port().is_none() {
+            return Err(invalid(encoding));
+        }
+        if credentials.is_some() && self.authorization_file.is_some() {
+            return Err("the URL contains credentials and authorization_file is set; remove one of them".to_owned());
+        }
+        Ok(url)
+    }
+
+    /// Reads its files.
+    pub fn open(&self) -> Result<Webhook, BadWebhook> {
+        let bad = |problem: String| BadWebhook {
+            name: self.name.clone(),
+            problem,
+        };
+        let url = self.check().map_err(bad)?;
+        let authorization = match &self.authorization_file {
+            None => basic_authorization(&url),
+            Some(file) => {
+                let text = secret_file::read_text(file).map_err(|error| bad(error.to_string()))?;
+                let text = text.ok_or_else(|| bad(format!("{} does not exist", file.display())))?;
+                let value = header(text.trim());
+                if HeaderValue::from_str(&value).is_err() {
+                    let rule = "must contain a single line without control characters";
+                    return Err(bad(format!("{} {rule}", file.display())));
+                }
+                Some(value)
+            }
+        };
+        Ok(Webhook {
+            name: self.name.clone(),
+            url,
+            authorization,
+            ca_file: self.ca_file.clone(),
+            queue_max: self.queue_max,
+        })
+    }
+}
+
+/// Splits `user:password@host:port` at the `@`.
+pub(super) fn split_credentials(authority: &str) -> (Option<&str>, &str) {
+    match authority.rsplit_once('@') {
+        Some((credentials, address)) => (Some(credentials), address),
+        None => (None, authority),
+    }
+}
+
+/// The `Authorization` header for the credentials in a URL (RFC 7617).
+fn basic_authorization(url: &Uri) -> Option<String> {
+    let credentials = split_credentials(url.authority()?.as_str()).0?;
+    let mut decoded: Vec<u8> = percent_decode_str(credentials).collect();
+    if !credentials.contains(':') {
+        decoded.push(b':');
+    }
+    Some(format!("Basic {}", base64_simd::STANDARD.encode_to_string(decoded)))
+}
+
+/// A possibly malformed URL without its credentials, for error messages.
+fn redacted(url: &str) -> String {
+    let (Some(start), rest) = split_credentials(url) else {
+        return url.to_owned();
+    };
+    let scheme = start.find("://").map_or("", |end| &start[..end + 3]);
+    format!("{scheme}***@{rest}")
+}
+
+/// One word is a token.
+pub fn header(text: &str) -> String {
+    match text.contains(' ') {
+        true => text.to_owned(),
+        false => format!("Bearer {text}"),
+    }
+}

@@ -1,0 +1,232 @@
+//! Delivery of queued events.
+//!
+//! Each bucket with queued events has its own task and its own backoff, so a bucket whose events a webhook rejects does not
+//! delay the others. Retries use separate connections, because a webhook can also fail by not responding.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::Semaphore;
+use trellis_env::Env;
+
+use super::Webhook;
+use super::http::Connection;
+use super::queue::{Line, Queue, Queued};
+use super::turns::{Nodes, Peers, Turns};
+
+/// Concurrent requests for one bucket. The events of one key are sent sequentially.
+const LANES: u64 = 8;
+/// Connections to one webhook for buckets whose last attempt succeeded, and for buckets whose last attempt failed.
+const HEALTHY_CONNECTIONS: usize = 16;
+const RETRY_CONNECTIONS: usize = 8;
+/// Batches in memory at the same time, in each of the two pools.
+const BATCHES_MAX: usize = 32;
+/// The backoff of a bucket after a failed delivery doubles from the minimum to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The polling interval while another node has older events of the same keys also doubles.
+const POLL_MIN: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_secs(1);
+
+/// Receives the progress of delivery.
+pub trait Progress: Send + Sync {
+    /// A bucket has started to deliver events to a webhook.
+    fn started(&self);
+    /// A webhook has accepted an event.
+    fn delivered(&self);
+    /// A delivery has failed and will be retried.
+    fn failed(&self, webhook: &str, bucket: &str, problem: &str);
+    /// A bucket that had started has no more events for that webhook.
+    fn finished(&self);
+}
+
+/// Delivers events to all webhooks.
+pub struct Sender {
+    queue: Arc<Queue>,
+    region: String,
+    nodes: Arc<dyn Nodes>,
+    progress: Arc<dyn Progress>,
+}
+
+/// The state that the delivery tasks of one webhook share.
+struct Delivery<'a> {
+    queue: &'a Queue,
+    line: &'a Line,
+    region: &'a str,
+    progress: &'a dyn Progress,
+    peers: Peers,
+    healthy: Pool,
+    retries: Pool,
+}
+
+/// A bounded set of connections. Waiters are served in order of arrival, so buckets share it fairly.
+struct Pool {
+    batches: Semaphore,
+    requests: Semaphore,
+    /// Has at least as many connections as `requests` has available permits.
+    idle: Mutex<Vec<Connection>>,
+}
+
+/// The outcome of one attempt to deliver the oldest events of a bucket.
+enum Attempt {
+    Delivered,
+    /// Older events of the same keys have to be delivered first.
+    Blocked,
+    Failed(String),
+}
+
+impl Sender {
+    /// Creates a sender for this queue. Messages contain `region`.
+    pub fn new(queue: Arc<Queue>, region: String, nodes: Arc<dyn Nodes>, progress: Arc<dyn Progress>) -> Self {
+        Sender {
+            queue,
+            region,
+            nodes,
+            progress,
+        }
+    }
+
+    /// Runs until the node stops.
+    pub async fn run(self) {
+        join_all(self.queue.lines().map(|line| self.serve(line))).await;
+    }
+
+    async fn serve(&self, line: &Line) {
+        let delivery = Delivery {
+            queue: &self.queue,
+            line,
+            region: &self.region,
+            progress: &*self.progress,
+            peers: Peers::new(self.nodes.clone()),
+            healthy: Pool::new(&self.queue.env, &line.webhook, HEALTHY_CONNECTIONS),
+            retries: Pool::new(&self.queue.env, &line.webhook, RETRY_CONNECTIONS),
+        };
+        let mut tasks = FuturesUnordered::new();
+        loop {
+            let buckets = line.backlog().take_unassigned();
+            for bucket in buckets {
+                tasks.push(delivery.drain(bucket));
+            }
+            tokio::select! {
+                biased;
+                () = line.enqueued.notified() => {}
+                Some(()) = tasks.next() => {}
+            }
+        }
+    }
+}
+
+impl Delivery<'_> {
+    /// Delivers the events of a bucket until it has none left.
+    async fn drain(&self, bucket: String) {
+        let mut turns = Turns::new(&self.peers);
+        let (mut pool, mut backoff, mut poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
+        self.progress.started();
+        while !self.line.backlog().finish(&bucket) {
+            match self.attempt(&bucket, pool, &mut turns).await {
+                Attempt::Delivered => {
+                    self.record(&bucket, None);
+                    (pool, backoff, poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
+                }
+                Attempt::Blocked => {
+                    if poll == POLL_MAX {
+                        let problem = "another node has older events of the same keys; check its status";
+                        self.record(&bucket, Some(problem.to_owned()));
+                    }
+                    self.sleep(&bucket, poll).await;
+                    poll = (poll * 2).min(POLL_MAX);
+                }
+                Attempt::Failed(problem) => {
+                    self.progress.failed(&self.line.webhook.name, &bucket, &problem);
+                    self.record(&bucket, Some(problem));
+                    self.sleep(&bucket, backoff).await;
+                    (pool, backoff, poll) = (&self.retries, (backoff * 2).min(BACKOFF_MAX), POLL_MIN);
+                }
+            }
+        }
+        self.progress.finished();
+    }
+
+    async fn attempt(&self, bucket: &str, pool: &Pool, turns: &mut Turns<'_>) -> Attempt {
+        let _permit = pool.batches.acquire().await;
+        let batch = match self.queue.batch(self.line, bucket) {
+            Ok(batch) => batch,
+            Err(error) => return Attempt::Failed(format!("cannot read the event queue: {error}")),
+        };
+        let ready = turns.come(self.queue, &self.line.webhook.name, batch).await;
+        if ready.is_empty() {
+            return Attempt::Blocked;
+        }
+        let lanes = (0..LANES).map(|lane| {
+            let events = ready.iter().filter(|queued| lane_of(queued) == lane).collect();
+            self.send(bucket, pool, events)
+        });
+        let mut problems = join_all(lanes).await.into_iter().filter_map(Result::err);
+        problems.next().map_or(Attempt::Delivered, Attempt::Failed)
+    }
+
+    /// Sends events in order, stops at the first failure, and removes the delivered ones from the queue.
+    async fn send(&self, bucket: &str, pool: &Pool, events: Vec<&Queued>) -> Result<(), String> {
+        let (mut delivered, mut result) = (Vec::new(), Ok(()));
+        for queued in events {
+            // An operator may have dropped the event since the batch was read.
+            if !self.line.contains(bucket, &queued.key) {
+                continue;
+            }
+            result = pool.post(queued.waiting.message(self.region).into()).await;
+            if result.is_err() {
+                break;
+            }
+            delivered.push(queued.key.clone());
+            self.progress.delivered();
+        }
+        if !delivered.is_empty() {
+            let removed = self.queue.remove(self.line, bucket, &delivered);
+            removed.map_err(|error| format!("cannot update the event queue: {error}"))?;
+        }
+        result
+    }
+
+    fn record(&self, bucket: &str, problem: Option<String>) {
+        let now_ms = self.queue.env.clock.wall_us() / 1000;
+        self.line.record_attempt(bucket, problem, now_ms);
+    }
+
+    /// Sleeps, but returns early if an operator drops events of the bucket.
+    async fn sleep(&self, bucket: &str, duration: Duration) {
+        let retry_now = self.line.backlog().get(bucket).map(|bucket| bucket.retry_now.clone());
+        if let Some(retry_now) = retry_now {
+            let _ = self.queue.env.timeout(duration, retry_now.notified()).await;
+        }
+    }
+}
+
+impl Pool {
+    fn new(env: &Env, webhook: &Webhook, connections: usize) -> Self {
+        let idle = (0..connections).map(|_| Connection::new(env.clone(), webhook));
+        Pool {
+            batches: Semaphore::new(BATCHES_MAX),
+            requests: Semaphore::new(connections),
+            idle: Mutex::new(idle.collect()),
+        }
+    }
+
+    async fn post(&self, message: Bytes) -> Result<(), String> {
+        let _permit = self.requests.acquire().await;
+        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = idle().pop().ok_or("no connection is available")?;
+        let result = connection.post(message).await;
+        idle().push(connection);
+        result
+    }
+}
+
+fn lane_of(queued: &Queued) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    queued.waiting.event.key.hash(&mut hasher);
+    hasher.finish() % LANES
+}

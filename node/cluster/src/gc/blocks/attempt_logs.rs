@@ -1,0 +1,90 @@
+//! Removes the [attempt logs](trellis_spec::version::attempts) of deleted versions, which releases their blocks.
+
+use futures_util::{StreamExt, stream};
+use trellis_env::seeded::NodeRules;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::{Accepted, Cell};
+use trellis_spec::row::{Address, Row, RowKey, VersionedKey};
+use trellis_spec::version::attempts::AttemptLog;
+
+use super::{AT_A_TIME, Collector, DOUBT, deleted_with_bucket, has_passed};
+use crate::blocks::keeper::KeeperError;
+use crate::coordinator::versions::attempt_log::Examined;
+use crate::coordinator::{Contention, Coordinator};
+
+impl Collector {
+    /// Examines those of these local rows that may be logs without a live version.
+    pub(super) async fn collect_attempt_logs(
+        &mut self,
+        partition: Partition,
+        rows: Vec<(RowKey, Cell<Row>)>,
+    ) -> Result<(), KeeperError> {
+        let mut candidates = Vec::new();
+        for (row, cell) in rows {
+            let row = self.coordinator.logical_key(partition, &row);
+            let (Some(key), Some(held)) = (VersionedKey::of_attempt_log(&row, 0), cell.accepted) else {
+                continue;
+            };
+            let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+                continue;
+            };
+            let address = key.attempt_log(log.object);
+            if self.may_be_unused(&address, log, held.ballot.time)? {
+                candidates.push((address, held));
+            }
+        }
+        let (count, coordinator) = (candidates.len() as u64, &*self.coordinator);
+        let removals = stream::iter(candidates).map(|(address, held)| remove_if_unused(coordinator, address, held));
+        let removals = removals.buffer_unordered(AT_A_TIME);
+        let removed = removals.fold(0, async |sum, removed| sum + u64::from(removed)).await;
+        self.collected.rows += removed;
+        self.rest(removed).await;
+        self.stroll(count - removed).await;
+        Ok(())
+    }
+
+    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some other logs
+    /// are examined as well.
+    fn may_be_unused(&self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, KeeperError> {
+        let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
+        let inquiries = log.inquiries::<NodeRules>(address);
+        // The stamp of an attempt can be far in the future, and so can that of the log. Such a stamp says nothing about its age.
+        let is_finished = |until: u64| {
+            let mut times = [until, written_us].into_iter();
+            let started_us = times.find(|time| !self.coordinator.is_far_ahead(*time));
+            started_us.is_none_or(|time| has_passed(&self.coordinator, time.saturating_add(deadline_us)))
+        };
+        if !inquiries.iter().all(|inquiry| is_finished(inquiry.until)) {
+            return Ok(false);
+        }
+        for inquiry in inquiries.into_iter().rev() {
+            if self.names_here(&(inquiry.row, log.object))? {
+                return Ok(self.coordinator.env.random_u64().is_multiple_of(DOUBT));
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// `held` is the local copy of the log. If it is stale, the removal's guard fails.
+async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Accepted<Row>) -> bool {
+    let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+        return false;
+    };
+    let proofs = match coordinator.examine_attempts(&address, log, Contention::GivesWay).await {
+        Examined::Stored(_) => return false,
+        Examined::Dead(proofs) => proofs,
+        // The version rows of a deleted bucket may never be decided.
+        Examined::Undecided => {
+            let mut proofs = Vec::new();
+            for inquiry in log.inquiries::<NodeRules>(&address) {
+                match deleted_with_bucket(coordinator, &inquiry.row, log.object).await {
+                    Some(proof) => proofs.push(proof),
+                    None => return false,
+                }
+            }
+            proofs
+        }
+    };
+    coordinator.remove_attempt_log(&address, &held, &proofs).await
+}

@@ -1,0 +1,70 @@
+//! Garbage whose deadline is far in the future, because a clock was wrong or its row has a ballot from the future.
+//!
+//! No clock reaches such a deadline for years. A write had the time between its row's ballot and its deadline, so the collector
+//! waits that long on the monotonic clock instead. This only decides when an inquiry is worth trying, and a restart starts over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trellis_spec::block::Names;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::VersionId;
+
+use super::{Collector, DOUBT, Version};
+use crate::blocks::keeper::KeeperError;
+use crate::coordinator::routing::place::Target;
+
+/// The maximum number of versions that wait at once. It limits the memory to a few megabytes.
+const WAITING_MAX: usize = 1 << 16;
+
+/// The monotonic time at which garbage with a future date was first found.
+#[derive(Default)]
+pub(super) struct FutureGarbage {
+    versions: BTreeMap<VersionId, Duration>,
+    /// The same for the previous round. A version that is not found again is dropped.
+    previous: BTreeMap<VersionId, Duration>,
+    /// The same for all deletion marks.
+    pub(super) marks: Option<Duration>,
+}
+
+impl FutureGarbage {
+    pub(super) fn end_round(&mut self) {
+        self.previous = std::mem::take(&mut self.versions);
+    }
+
+    fn is_waiting(&self, version: VersionId) -> bool {
+        self.versions.contains_key(&version) || self.previous.contains_key(&version)
+    }
+
+    fn waited(&mut self, version: VersionId, now: Duration) -> Duration {
+        let since = self.previous.remove(&version).unwrap_or(now);
+        now.saturating_sub(*self.versions.entry(version).or_insert(since))
+    }
+}
+
+impl Collector {
+    /// Whether the deadline of a version is far in the future, and its write has had all its time.
+    pub(super) async fn has_outwaited(&mut self, version: &Version, until_us: u64) -> Result<bool, KeeperError> {
+        if !self.coordinator.is_far_ahead(until_us) {
+            return Ok(false);
+        }
+        if !self.future.is_waiting(version.1) {
+            let seems_live = self.names_here(version)? && !self.coordinator.env.random_u64().is_multiple_of(DOUBT);
+            if seems_live || self.future.versions.len() >= WAITING_MAX {
+                return Ok(false);
+            }
+        }
+        self.stroll(1).await;
+        let found = self.coordinator.read(&Target::of(version.0.clone()), Fetch::Head).await;
+        let Some(row) = found.ok().and_then(|found| found.accepted) else {
+            return Ok(false);
+        };
+        let is_live = row.content.live().is_some_and(|row| row.names(version.1));
+        // An inquiry would move the ballot of any other row into the future.
+        if is_live || row.ballot.time <= self.coordinator.latest_us() {
+            return Ok(false);
+        }
+        let waited = self.future.waited(version.1, self.coordinator.env.clock.monotonic());
+        Ok(waited >= Duration::from_micros(until_us.saturating_sub(row.ballot.time)))
+    }
+}

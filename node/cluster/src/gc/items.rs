@@ -1,0 +1,68 @@
+//! Garbage collection of K2V items: old tombstones, and whatever remains in deleted buckets.
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use trellis_env::boxed;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Row};
+
+use crate::common::item_keys::bucket_in;
+use crate::coordinator::Coordinator;
+use crate::coordinator::items::{ItemClient, ItemError};
+use crate::coordinator::routing::place::{Spread, Target};
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::fencing::Refused;
+
+/// The number of items that are purged concurrently.
+const CONCURRENT_PURGES: usize = 16;
+
+/// Why the collection of a partition ended early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Stopped {
+    #[error(transparent)]
+    Replica(#[from] Refused),
+    #[error(transparent)]
+    Item(#[from] ItemError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+}
+
+/// Purges the items of a partition that have only tombstones from before this time, and adds their number to `purged`. It
+/// needs only a quorum.
+#[boxed]
+pub(super) async fn collect(
+    coordinator: &Coordinator,
+    partition: Partition,
+    before_ms: u64,
+    purged: &mut u64,
+) -> Result<(), Stopped> {
+    let (replica, client) = (&coordinator.replica, &ItemClient::new(coordinator));
+    let mut from = Vec::new();
+    loop {
+        let at = coordinator.place_of(partition, Spread::Majorities).sync_context();
+        let swept = replica.sweep_items(at, &from, before_ms)?;
+        for keys in swept.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
+            let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
+            if let Some(bucket) = coordinator
+                .read(&bucket, Fetch::Head)
+                .await?
+                .live()
+                .and_then(Row::bucket)
+            {
+                replica.discard_items(at, keys, &bucket.state)?;
+            }
+        }
+        let purges = stream::iter(swept.deleted).map(|key| async move { client.purge(&key, before_ms).await });
+        let outcomes: Vec<bool> = purges.buffer_unordered(CONCURRENT_PURGES).try_collect().await?;
+        *purged += outcomes.iter().filter(|is_purged| **is_purged).count() as u64;
+        if outcomes.contains(&false) {
+            // This replica may have missed the purge, which adds no dot to any vector.
+            replica.set_items_need_sync(at, true)?;
+        }
+        match swept.next {
+            Some(next) => from = next,
+            None => return Ok(()),
+        }
+        coordinator.rest(1).await;
+    }
+}

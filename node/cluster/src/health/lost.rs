@@ -1,0 +1,297 @@
+//! Blocks that no node has any more, and whose they are: objects, copies that share a block, and unfinished uploads.
+//!
+//! Each node remembers the references for which its last repair found data nowhere. Who wants to know asks all nodes for
+//! them, and reads the rows that they are about.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use trellis_env::{Boxed, boxed};
+use trellis_link::Message;
+use trellis_s3api::object::hex;
+use trellis_spec::block::Names;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
+
+use super::condition::{Inquiry, told, written};
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::calls::Calls;
+use crate::coordinator::routing::place::Target;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::Replica;
+use crate::wire::{decode, encode};
+
+/// References of one message take no more than this, but for the last.
+const PAGE_BYTES: usize = 256 << 10;
+/// How long a node has to tell all of them.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Rows that are read at a time.
+const READS_AT_A_TIME: usize = 16;
+
+/// An object or multipart upload that has a block of which no replica remains.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LostObject {
+    /// The name of the bucket. Null if it cannot currently be determined.
+    pub bucket: Option<String>,
+    /// The object key.
+    pub key: String,
+    /// The upload ID, if the block belongs to an incomplete multipart upload.
+    pub upload_id: Option<String>,
+    /// The numbers of the affected parts, for a multipart upload.
+    pub parts: Vec<u16>,
+}
+
+/// The objects that have a block of which no replica remains. The list may be truncated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LostObjects {
+    /// The objects, sorted by bucket and key.
+    pub objects: Vec<LostObject>,
+    /// The approximate number of additional objects, which were not examined.
+    pub more: u64,
+}
+
+/// What a reference is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Whose {
+    /// An object that was written in one request: its row or its attempt log.
+    Object(Address),
+    /// What was uploaded in parts.
+    Upload(UploadId),
+}
+
+/// The versions that references name, and the rows that name them.
+type Concerned = BTreeSet<(Address, VersionId)>;
+
+/// Comes before the references.
+#[derive(Debug, Serialize, Deserialize)]
+struct PageHead {
+    /// So many follow.
+    lost_references: u64,
+    /// Where to go on, if there are more.
+    next: Option<u64>,
+}
+
+impl Replica {
+    /// Blocks that the last repairs found nowhere, from this one on.
+    pub(super) fn lost_page(&self, from: u64) -> Message {
+        let all = self.repairs().copies.lost_references();
+        let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
+        for (number, reference) in (0..).zip(all).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
+            if bytes > PAGE_BYTES {
+                next = Some(number);
+                break;
+            }
+            bytes += encode(&reference).len();
+            page.push(reference);
+        }
+        let head = PageHead {
+            lost_references: page.len() as u64,
+            next,
+        };
+        Message {
+            body: encode(&page),
+            ..written(&head)
+        }
+    }
+}
+
+impl Calls {
+    /// What a node found to be lost; nothing from one that does not answer, or does not know the question.
+    async fn lost_at(&self, node: NodeId) -> Vec<BlockReference> {
+        if node != self.me && !self.tells_how_it_is(node) {
+            return Vec::new();
+        }
+        let (mut all, mut from) = (Vec::new(), Some(0));
+        while let Some(start) = from.take() {
+            let answer = match node == self.me {
+                true => Some(self.replica.lost_page(start)),
+                false => self.send_once(node, written(&Inquiry::Lost(start))).await,
+            };
+            let Some((head, body)) = answer.and_then(|answer| Some((told::<PageHead>(&answer)?, answer.body))) else {
+                break;
+            };
+            all.extend(read(&body));
+            from = head.next.filter(|next| *next > start);
+        }
+        all
+    }
+}
+
+fn read(body: &Bytes) -> Vec<BlockReference> {
+    decode(body).unwrap_or_default()
+}
+
+/// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.
+pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
+    let known = coordinator.layouts().now();
+    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let told = members.into_iter().flatten().map(|member| async move {
+        let told = coordinator
+            .env
+            .timeout(PATIENCE, coordinator.calls.lost_at(member.id))
+            .await;
+        told.unwrap_or_default()
+    });
+    let mut concerned: BTreeMap<Whose, Concerned> = BTreeMap::new();
+    for reference in join_all(told).await.into_iter().flatten() {
+        let whose = if let Placement::Upload(upload) = reference.owner.placement {
+            Whose::Upload(upload)
+        } else {
+            Whose::Object(reference.owner.clone())
+        };
+        let rows = concerned.entry(whose).or_default();
+        rows.insert((reference.owner, reference.version));
+    }
+    let more = concerned.len().saturating_sub(max) as u64;
+    let look = |(whose, rows)| -> Boxed<'_, Option<LostObject>> { Box::pin(lost_object(coordinator, whose, rows)) };
+    let looking: Vec<_> = concerned.into_iter().take(max).map(look).collect();
+    let looking = futures_util::stream::iter(looking).buffer_unordered(READS_AT_A_TIME);
+    let mut objects: Vec<LostObject> = looking.filter_map(std::future::ready).collect().await;
+    objects.sort();
+    // Several versions of a key can be affected.
+    objects.dedup();
+    LostObjects { objects, more }
+}
+
+/// Nothing if nobody needs it any more.
+#[boxed]
+async fn lost_object(coordinator: &Coordinator, whose: Whose, rows: Concerned) -> Option<LostObject> {
+    match whose {
+        Whose::Object(address) => {
+            for (_, version) in rows {
+                // An object that cannot be checked is reported.
+                if is_stored(coordinator, &address, version).await.unwrap_or(true) {
+                    return by_name(coordinator, &address).await;
+                }
+            }
+            None
+        }
+        Whose::Upload(upload) => {
+            let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(part_now(coordinator, part, version)) };
+            let reading: Vec<_> = rows.into_iter().map(read).collect();
+            let reading = futures_util::stream::iter(reading).buffer_unordered(READS_AT_A_TIME);
+            // Parts that were sent again are deleted one by one.
+            let parts: Vec<Part> = reading.filter_map(std::future::ready).collect().await;
+            let of = parts.first()?.upload.clone();
+            let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
+            let is_finished = is_finished(coordinator, &of).await?;
+            let (object, _) = of.uploaded_object()?;
+            Some(LostObject {
+                upload_id: (!is_finished).then(|| hex(&upload.0)),
+                parts: numbers.into_iter().collect(),
+                ..by_name(coordinator, &object).await?
+            })
+        }
+    }
+}
+
+/// Identifies the object or upload that the row `owner` belongs to, whether or not its blocks are still needed.
+pub(crate) async fn describe_owner(coordinator: &Coordinator, owner: &Address) -> Option<LostObject> {
+    if let Placement::Index(..) = owner.placement {
+        return by_name(coordinator, owner).await;
+    }
+    let row = row_now(coordinator, owner.clone()).await?;
+    let part = row.part()?;
+    let (object, upload) = part.upload.uploaded_object()?;
+    let is_finished = is_finished(coordinator, &part.upload).await.unwrap_or(true);
+    Some(LostObject {
+        upload_id: (!is_finished).then(|| hex(&upload.0)),
+        parts: vec![part.number],
+        ..by_name(coordinator, &object).await?
+    })
+}
+
+/// Is there an object by now? Nothing if there is neither that object nor the upload any more.
+async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool> {
+    match &row_now(coordinator, upload.clone()).await?.upload()?.state {
+        UploadState::Open | UploadState::Completing(_) => Some(false),
+        UploadState::Aborted => None,
+        UploadState::Completed(completion) => {
+            let (object, _) = upload.uploaded_object()?;
+            let is_stored = is_stored(coordinator, &object, completion.object.version).await;
+            is_stored.ok()?.then_some(true)
+        }
+    }
+}
+
+/// Whether the object that a reference attributes to the row `owner` still exists. In a versioned bucket, it can be in any version
+/// that its attempt log lists, including a restored version that shares its blocks.
+async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId) -> Result<bool, ClusterError> {
+    let read = |address| async move {
+        let found = coordinator.read(&Target::of(address), Fetch::Head).await?;
+        Ok::<_, ClusterError>(found.into_live())
+    };
+    let stores = |row: Option<Row>| row.is_some_and(|row| row.attempt_log().is_none() && row.names(object));
+    if stores(read(owner.clone()).await?) {
+        return Ok(true);
+    }
+    let Some(key) = owner.versioned_key() else {
+        return Ok(false);
+    };
+    let log = read(key.attempt_log(object)).await?;
+    let attempts = log.as_ref().and_then(Row::attempt_log).map(|log| log.attempts.clone());
+    for attempt in attempts.unwrap_or_default() {
+        if stores(read(key.version(attempt.id)).await?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn part_now(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {
+    let row = row_now(coordinator, address).await?;
+    row.part().filter(|part| part.version == version).cloned()
+}
+
+/// An object by its names; of an annotation, the object that has it.
+async fn by_name(coordinator: &Coordinator, row: &Address) -> Option<LostObject> {
+    let Placement::Index(bucket, _) = row.placement else {
+        return None;
+    };
+    let key = match row.versioned_key() {
+        Some(versioned) => versioned.key,
+        None => match row_now(coordinator, row.clone()).await?.needed_by()? {
+            NeededBy::Version { row, .. } => row.versioned_key()?.key,
+            NeededBy::Upload(_) => return None,
+        },
+    };
+    let key = String::from_utf8_lossy(&key).into_owned();
+    let bucket = row_now(coordinator, Address::bucket(bucket)).await;
+    let bucket = bucket.as_ref().and_then(Row::bucket);
+    Some(LostObject {
+        bucket: bucket.map(|bucket| bucket.name.clone()),
+        key,
+        upload_id: None,
+        parts: Vec::new(),
+    })
+}
+
+async fn row_now(coordinator: &Coordinator, address: Address) -> Option<Row> {
+    let found = coordinator.read(&Target::of(address), Fetch::Head).await.ok()?;
+    found.accepted?.content.live().cloned()
+}
+
+impl LostObject {
+    /// What it is, for people; so many characters of its key. Nothing in it is obeyed by a terminal.
+    pub fn words(&self, chars: usize) -> String {
+        let what = match self.upload_id {
+            Some(_) => "incomplete multipart upload of object",
+            None => "object",
+        };
+        let key = match self.key.char_indices().nth(chars) {
+            Some((end, _)) => format!("{:?}…", &self.key[..end]),
+            None => format!("{:?}", self.key),
+        };
+        match &self.bucket {
+            Some(bucket) => format!("{what} {key} in bucket {bucket:?}"),
+            None => format!("{what} {key} in a bucket whose name cannot be read now"),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The report of `trellis repair lost`: lost blocks, and the rows that forced layouts have lost or may have lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use trellis_env::{Boxed, boxed};
+use trellis_link::Message;
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{BucketId, VersionedKey};
+
+use super::condition::{Inquiry, told, written};
+use super::lost::{LostObjects, lost_objects};
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::calls::Calls;
+use crate::gc::missing::{bucket_name, is_missing};
+use crate::layouts::losses::{BucketDamage, LossRecords};
+use crate::replica::Replica;
+use crate::wire::{decode, encode};
+
+/// The number of keys in one message, and in one report.
+const PAGE_KEYS: usize = 256;
+const KEYS_MAX: usize = 10_000;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENT_CHECKS: usize = 64;
+
+/// The known losses of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LossReport {
+    #[serde(flatten)]
+    pub blocks: LostObjects,
+    /// The objects whose metadata a forced layout has lost, as far as their surviving blocks show. Sorted by bucket and key.
+    #[serde(default)]
+    pub missing: Vec<MissingObject>,
+    /// Whether more objects are missing than `missing` lists.
+    #[serde(default)]
+    pub missing_is_truncated: bool,
+    /// The buckets with data in partitions that lost their majority in a forced layout. Sorted by bucket.
+    #[serde(default)]
+    pub affected_buckets: Vec<AffectedBucket>,
+    /// Whether a forced layout may have lost entire buckets, which cannot be listed.
+    #[serde(default)]
+    pub may_lack_buckets: bool,
+    /// Whether this node is still searching for the losses of a forced layout.
+    #[serde(default)]
+    pub is_incomplete: bool,
+}
+
+/// An object that no longer appears in listings.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MissingObject {
+    /// The name of the bucket. Null if it cannot currently be determined.
+    pub bucket: Option<String>,
+    /// The object key.
+    pub key: String,
+}
+
+/// The parts of a bucket in which one forced layout may have lost data without a trace.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AffectedBucket {
+    /// The name of the bucket. Null if it cannot currently be determined.
+    pub bucket: Option<String>,
+    /// The version of the forced layout.
+    pub layout: u64,
+    /// The affected ranges of object keys.
+    pub ranges: Vec<AffectedRange>,
+    /// Whether the K2V items of the bucket are affected.
+    pub affects_items: bool,
+}
+
+/// A range of object keys whose partition lost its majority.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AffectedRange {
+    /// The first key. Empty at the start of the bucket.
+    pub from: String,
+    /// The end of the range, exclusive. Null at the end of the bucket.
+    pub to: Option<String>,
+    /// If true, only the changes that the surviving replica had missed are lost. If false, all earlier objects can be lost.
+    pub has_surviving_replica: bool,
+}
+
+/// Precedes the keys. An earlier version replies without this field.
+#[derive(Debug, Serialize, Deserialize)]
+struct PageHead {
+    missing_keys: usize,
+}
+
+impl Replica {
+    pub(super) fn missing_keys_page(&self, after: Option<&VersionedKey>) -> Message {
+        let keys = LossRecords::of(self.layouts()).missing_keys(after, PAGE_KEYS);
+        let head = PageHead {
+            missing_keys: keys.len(),
+        };
+        Message {
+            body: encode(&keys),
+            ..written(&head)
+        }
+    }
+}
+
+impl Calls {
+    /// `None` if the node does not reply, or does not support the query.
+    async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
+        let reply = if node == self.me {
+            self.replica.missing_keys_page(after.as_ref())
+        } else if self.tells_how_it_is(node) {
+            self.send_once(node, written(&Inquiry::MissingKeys(after))).await?
+        } else {
+            return None;
+        };
+        told::<PageHead>(&reply)?;
+        decode(&reply.body).ok()
+    }
+}
+
+/// Examines at most `max` objects with lost blocks.
+#[boxed]
+pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
+    let is_incomplete =
+        coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
+    let blocks = lost_objects(coordinator, max).await;
+    if coordinator.recovery.now().forced == LayoutVersion::default() {
+        return LossReport {
+            blocks,
+            ..LossReport::default()
+        };
+    }
+    let (damage, keys) = (coordinator.recovery.losses().damage(), recorded_keys(coordinator).await);
+    let buckets = damage.iter().map(|damage| damage.bucket);
+    let buckets = buckets.chain(keys.iter().map(|key| key.bucket)).collect();
+    let names = names_of(coordinator, buckets).await;
+    let affected = |damage: BucketDamage| Some(describe(names.get(&damage.bucket)?.clone(), damage));
+    let mut affected_buckets: Vec<AffectedBucket> = damage.into_iter().filter_map(affected).collect();
+    affected_buckets.sort();
+
+    let missing_is_truncated = keys.len() > KEYS_MAX;
+    let mut checks: Vec<Boxed<'_, Option<MissingObject>>> = Vec::new();
+    for key in keys.into_iter().take(KEYS_MAX) {
+        let Some(bucket) = names.get(&key.bucket).cloned() else {
+            continue;
+        };
+        checks.push(Box::pin(async move {
+            // A key that cannot be checked is reported.
+            let is_reported = is_missing(coordinator, &key).await.unwrap_or(true);
+            let key = text(&key.key);
+            is_reported.then_some(MissingObject { bucket, key })
+        }));
+    }
+    let checked: Vec<_> = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).collect().await;
+    let mut missing: Vec<MissingObject> = checked.into_iter().flatten().collect();
+    missing.sort();
+    LossReport {
+        blocks,
+        missing,
+        missing_is_truncated,
+        affected_buckets,
+        may_lack_buckets: coordinator.recovery.metadata_lost() != LayoutVersion::default(),
+        is_incomplete,
+    }
+}
+
+/// The keys that the reachable members have recorded. There are more than [`KEYS_MAX`] if any were omitted.
+async fn recorded_keys(coordinator: &Coordinator) -> BTreeSet<VersionedKey> {
+    let known = coordinator.layouts().now();
+    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let queries = members.into_iter().flatten().map(|member| async move {
+        let mut keys: Vec<VersionedKey> = Vec::new();
+        while keys.len() <= KEYS_MAX {
+            let page = coordinator.calls.missing_keys_at(member.id, keys.last().cloned());
+            match coordinator.env.timeout(PAGE_TIMEOUT, page).await {
+                Ok(Some(page)) if !page.is_empty() => keys.extend(page),
+                Ok(_) | Err(_) => break,
+            }
+        }
+        keys
+    });
+    join_all(queries).await.into_iter().flatten().collect()
+}
+
+/// Omits the buckets that no longer exist. A name that cannot be read is `None`.
+async fn names_of(coordinator: &Coordinator, buckets: BTreeSet<BucketId>) -> BTreeMap<BucketId, Option<String>> {
+    let mut reads: Vec<Boxed<'_, _>> = Vec::new();
+    for id in buckets {
+        reads.push(Box::pin(async move {
+            match bucket_name(coordinator, id).await {
+                Ok(name) => name.map(|name| (id, Some(name))),
+                Err(_) => Some((id, None)),
+            }
+        }));
+    }
+    let names: Vec<_> = stream::iter(reads).buffer_unordered(CONCURRENT_CHECKS).collect().await;
+    names.into_iter().flatten().collect()
+}
+
+fn describe(bucket: Option<String>, damage: BucketDamage) -> AffectedBucket {
+    let ranges = damage.objects.into_iter().map(|keys| AffectedRange {
+        from: text(&keys.from),
+        to: keys.to.as_deref().map(text),
+        has_surviving_replica: keys.has_surviving_replica,
+    });
+    AffectedBucket {
+        bucket,
+        layout: damage.layout.0,
+        ranges: ranges.collect(),
+        affects_items: damage.affects_items,
+    }
+}
+
+fn text(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).into_owned()
+}

@@ -1,0 +1,86 @@
+//! Collects the traffic histories of all nodes.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use trellis_link::Message;
+use trellis_spec::layout::Member;
+use trellis_spec::quorum::NodeId;
+
+use super::condition::{Inquiry, written};
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::calls::Calls;
+use crate::inventory::traffic::Sample;
+use crate::replica::Replica;
+
+/// The time after which a node's history is left out.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The traffic history of one node. It is the JSON body of the reply to [`Inquiry::Traffic`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHistory {
+    /// The version of Trellis on the node.
+    pub version: String,
+    /// The samples, by interval number.
+    pub samples: Vec<(u64, Sample)>,
+}
+
+/// The result of querying a node for its history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TrafficReply {
+    History(NodeHistory),
+    /// The node runs a release that keeps no history.
+    Unsupported,
+    Unreachable,
+}
+
+impl TrafficReply {
+    /// Older releases reply to an unknown inquiry with their condition, which has no body.
+    pub fn decode(reply: &Message) -> TrafficReply {
+        serde_json::from_slice(&reply.body).map_or(TrafficReply::Unsupported, TrafficReply::History)
+    }
+}
+
+impl Replica {
+    pub fn traffic_history(&self) -> NodeHistory {
+        NodeHistory {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            samples: self.traffic.samples(),
+        }
+    }
+
+    pub(super) fn traffic_reply(&self) -> Message {
+        let body = serde_json::to_vec(&self.traffic_history()).expect("a history has only string keys");
+        Message {
+            body: body.into(),
+            ..written(&())
+        }
+    }
+}
+
+impl Calls {
+    async fn traffic_at(&self, node: NodeId) -> TrafficReply {
+        if !self.tells_how_it_is(node) {
+            return TrafficReply::Unsupported;
+        }
+        let reply = self.send_once(node, written(&Inquiry::Traffic)).await;
+        reply.as_ref().map_or(TrafficReply::Unreachable, TrafficReply::decode)
+    }
+}
+
+/// Queries the other nodes of the newest layout concurrently.
+pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, TrafficReply)> {
+    let known = coordinator.layouts().now();
+    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let peers = members
+        .into_iter()
+        .flatten()
+        .filter(|member| member.id != known.peer.me);
+    let queries = peers.map(|member| async move {
+        let query = coordinator.calls.traffic_at(member.id);
+        let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;
+        (member, reply.unwrap_or(TrafficReply::Unreachable))
+    });
+    join_all(queries).await
+}

@@ -1,0 +1,21 @@
+//! Counts what was copied to this node.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::common::amount::Amount;
+
+/// What was copied to this node since it started, for transitions or for repairs.
+#[derive(Debug, Default)]
+pub struct Moves(Mutex<Amount>);
+
+impl Moves {
+    /// What it is now.
+    pub fn now(&self) -> Amount {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn add(&self, amount: Amount) {
+        let mut moved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *moved = moved.plus(amount);
+    }
+}

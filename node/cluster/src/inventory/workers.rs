@@ -1,0 +1,376 @@
+//! What works in the background of a node: what each worker does, how far it is, and what went wrong last.
+//!
+//! Workers say what they do as they do it; nothing here changes what they do. All of it is lost with the process.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trellis_env::Env;
+use trellis_spec::layout::Partition;
+
+use crate::common::amount::Amount;
+
+/// Nobody looks how far something is that takes less.
+const LONG_S: u64 = 5;
+
+/// A background worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Worker {
+    /// Copies the partitions that a new layout assigned to this node.
+    Migration,
+    /// Runs anti-entropy repair: compares data with the other replicas and copies the missing data.
+    Comparison,
+    /// Reads and verifies every block.
+    Scrub,
+    /// Reclaims the space of unreferenced data.
+    Collector,
+    /// Purges old tombstones.
+    #[serde(rename = "forgetter")]
+    TombstoneGc,
+    /// Tracks the members of the cluster and their addresses.
+    Membership,
+    /// Applies lifecycle rules.
+    Lifecycle,
+    /// Aborts idle multipart uploads.
+    UploadExpiry,
+    /// Delivers event notifications.
+    Webhooks,
+    /// Moves ranges of keys between the shards of a bucket.
+    Sharding,
+}
+
+impl Worker {
+    /// What commands and metrics call it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Worker::Migration => "migration",
+            Worker::Comparison => "comparison",
+            Worker::Scrub => "scrub",
+            Worker::Collector => "collector",
+            Worker::TombstoneGc => "forgetter",
+            Worker::Membership => "membership",
+            Worker::Lifecycle => "lifecycle",
+            Worker::UploadExpiry => "upload-expiry",
+            Worker::Webhooks => "webhooks",
+            Worker::Sharding => "sharding",
+        }
+    }
+
+    /// What its steps are.
+    pub fn unit(self) -> &'static str {
+        match self {
+            Worker::Migration | Worker::Comparison | Worker::TombstoneGc => "partitions",
+            Worker::Scrub => "blocks",
+            Worker::Collector => "rows",
+            Worker::Membership => "nodes connected",
+            Worker::Lifecycle => "buckets",
+            Worker::UploadExpiry => "uploads",
+            Worker::Webhooks => "events",
+            Worker::Sharding => "MiB",
+        }
+    }
+}
+
+/// The progress of a long-running worker, as reported between nodes. The worker is a string because later versions may
+/// add workers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "WorkProgress"))]
+#[serde(default)]
+pub struct WorkSeen {
+    /// The name of the worker.
+    pub worker: String,
+    /// The unit of the steps.
+    pub unit: String,
+    /// The total steps of the run.
+    pub steps: u64,
+    /// The number of completed steps.
+    pub steps_done: u64,
+    /// The average throughput of the run, in bytes per second.
+    pub bytes_per_s: u64,
+    /// The estimated time until the run finishes.
+    pub seconds_left: u64,
+}
+
+impl WorkSeen {
+    /// Of a run that is worth telling.
+    fn of(report: &WorkerReport) -> Option<Self> {
+        let seconds_left = report.seconds_left.filter(|_| report.state == WorkerState::Working)?;
+        (report.seconds + seconds_left >= LONG_S).then(|| WorkSeen {
+            worker: report.worker.name().to_owned(),
+            unit: report.worker.unit().to_owned(),
+            steps: report.steps,
+            steps_done: report.steps_done,
+            bytes_per_s: report.bytes_per_s,
+            seconds_left,
+        })
+    }
+}
+
+/// The state of a background worker.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum WorkerState {
+    /// The worker is waiting for its next run.
+    #[default]
+    Idle,
+    /// The worker is running.
+    Working,
+    /// The worker is blocked; `paused` gives the reason.
+    Paused,
+}
+
+/// The state and progress of a background worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WorkerReport {
+    /// The worker.
+    pub worker: Worker,
+    /// The state of the worker.
+    pub state: WorkerState,
+    /// The reason why the worker is blocked, if it is.
+    pub paused: Option<String>,
+    /// The total steps of the current or last run: partitions, or blocks for the scrub. 0 if unknown.
+    pub steps: u64,
+    /// The number of completed steps.
+    pub steps_done: u64,
+    /// The data that was copied, read or deleted in the current or last run.
+    pub done: Amount,
+    /// The average throughput of the run, in rows per second.
+    pub rows_per_s: u64,
+    /// The average throughput of the run, in bytes per second.
+    pub bytes_per_s: u64,
+    /// The duration of the current or last run.
+    pub seconds: u64,
+    /// The estimated time until the run finishes, or null if it is unknown.
+    pub seconds_left: Option<u64>,
+    /// The number of runs that have finished since the process started.
+    pub runs: u64,
+    /// When the last run finished, in milliseconds since the Unix epoch.
+    pub ended_ms: Option<u64>,
+    /// The most recent error.
+    pub last_error: Option<WorkerError>,
+    /// The partitions that are being processed.
+    pub partitions: Vec<PartitionWork>,
+}
+
+/// An error of a background worker. The worker retries automatically.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WorkerError {
+    /// The error message.
+    pub what: String,
+    /// The time of the error, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+}
+
+/// A partition that a worker is processing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PartitionWork {
+    /// The partition number.
+    pub partition: u16,
+    /// The data that has been copied so far.
+    pub done: Amount,
+    /// The time since work on the partition started.
+    pub seconds: u64,
+}
+
+/// All workers of a node.
+#[derive(Debug, Default)]
+pub struct Workers {
+    table: Mutex<BTreeMap<Worker, Work>>,
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    state: WorkerState,
+    paused: Option<String>,
+    steps: u64,
+    steps_done: u64,
+    done: Amount,
+    began: Duration,
+    /// How long the last run took.
+    took: Duration,
+    runs: u64,
+    ended_ms: Option<u64>,
+    last_error: Option<WorkerError>,
+    partitions: BTreeMap<Partition, (Duration, Amount)>,
+}
+
+impl WorkerReport {
+    /// Of one that did nothing yet.
+    pub fn idle(worker: Worker) -> Self {
+        Work::default().report(worker, Duration::ZERO)
+    }
+}
+
+impl Workers {
+    /// Lists a worker as idle before its first run.
+    pub fn register(&self, worker: Worker) {
+        self.with(worker, |_| {});
+    }
+
+    /// A run begins, of so many steps; 0 if that is not known.
+    pub fn begin(&self, env: &Env, worker: Worker, steps: u64) {
+        let now = env.clock.monotonic();
+        self.with(worker, |work| {
+            work.state = WorkerState::Working;
+            work.paused = None;
+            (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
+            (work.began, work.took) = (now, Duration::ZERO);
+        });
+    }
+
+    /// A step of the run is done.
+    pub fn step(&self, worker: Worker) {
+        self.with(worker, |work| work.steps_done += 1);
+    }
+
+    /// So many steps are to be done after those that are being done.
+    pub fn expect(&self, worker: Worker, steps: usize) {
+        self.with(worker, |work| {
+            work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
+        });
+    }
+
+    /// So much was done.
+    pub fn did(&self, worker: Worker, amount: Amount) {
+        self.with(worker, |work| work.done = work.done.plus(amount));
+    }
+
+    /// A partition is begun.
+    pub fn enter(&self, env: &Env, worker: Worker, partition: Partition) {
+        let now = env.clock.monotonic();
+        self.with(worker, |work| {
+            work.partitions.insert(partition, (now, Amount::default()));
+        });
+    }
+
+    /// So much of a partition was copied.
+    pub fn copied(&self, worker: Worker, partition: Partition, amount: Amount) {
+        self.with(worker, |work| {
+            work.done = work.done.plus(amount);
+            if let Some((_, done)) = work.partitions.get_mut(&partition) {
+                *done = done.plus(amount);
+            }
+        });
+    }
+
+    /// A partition is left, with or without success.
+    pub fn leave(&self, worker: Worker, partition: Partition) {
+        self.with(worker, |work| {
+            work.partitions.remove(&partition);
+        });
+    }
+
+    /// Something went wrong.
+    pub fn failed(&self, env: &Env, worker: Worker, what: &impl ToString) {
+        let error = WorkerError {
+            what: what.to_string(),
+            at_ms: env.clock.wall_us() / 1000,
+        };
+        self.with(worker, |work| work.last_error = Some(error));
+    }
+
+    /// The run is over.
+    pub fn end(&self, env: &Env, worker: Worker) {
+        let (now, at_ms) = (env.clock.monotonic(), env.clock.wall_us() / 1000);
+        self.with(worker, |work| {
+            work.state = WorkerState::Idle;
+            work.took = now.saturating_sub(work.began);
+            work.runs += 1;
+            work.ended_ms = Some(at_ms);
+            work.partitions.clear();
+        });
+    }
+
+    /// The run is over, and not all of it is done: for this reason. It begins again.
+    pub fn pause(&self, env: &Env, worker: Worker, why: String) {
+        self.end(env, worker);
+        self.with(worker, |work| {
+            work.state = WorkerState::Paused;
+            work.paused = Some(why);
+        });
+    }
+
+    /// Nothing is left to be done by who could not go on.
+    pub(crate) fn unpause(&self, worker: Worker) {
+        self.with(worker, |work| {
+            if work.state == WorkerState::Paused {
+                work.state = WorkerState::Idle;
+                work.paused = None;
+            }
+        });
+    }
+
+    /// How all of them are.
+    pub fn report(&self, env: &Env) -> Vec<WorkerReport> {
+        let now = env.clock.monotonic();
+        let table = self.table();
+        table.iter().map(|(worker, work)| work.report(*worker, now)).collect()
+    }
+
+    /// What is under way and takes a while.
+    pub(crate) fn under_way(&self, env: &Env) -> Vec<WorkSeen> {
+        self.report(env).iter().filter_map(WorkSeen::of).collect()
+    }
+
+    /// How one of them is, if it ever worked.
+    pub fn of(&self, env: &Env, worker: Worker) -> Option<WorkerReport> {
+        let now = env.clock.monotonic();
+        self.table().get(&worker).map(|work| work.report(worker, now))
+    }
+
+    fn with(&self, worker: Worker, change: impl FnOnce(&mut Work)) {
+        change(self.table().entry(worker).or_default());
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<Worker, Work>> {
+        // What a panicking holder left is whole: every field means something by itself.
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Work {
+    fn report(&self, worker: Worker, now: Duration) -> WorkerReport {
+        let took = match self.state {
+            WorkerState::Working => now.saturating_sub(self.began),
+            WorkerState::Idle | WorkerState::Paused => self.took,
+        };
+        let per_s = |count: u64| (u128::from(count) * 1000 / took.as_millis().max(1)).try_into();
+        let partition = |(partition, (began, done)): (&Partition, &(Duration, Amount))| PartitionWork {
+            partition: partition.0,
+            done: *done,
+            seconds: now.saturating_sub(*began).as_secs(),
+        };
+        WorkerReport {
+            worker,
+            state: self.state,
+            paused: self.paused.clone(),
+            steps: self.steps,
+            steps_done: self.steps_done,
+            done: self.done,
+            rows_per_s: per_s(self.done.rows).unwrap_or(u64::MAX),
+            bytes_per_s: per_s(self.done.bytes).unwrap_or(u64::MAX),
+            seconds: took.as_secs(),
+            seconds_left: self.left(took).map(|left| left.as_secs()),
+            runs: self.runs,
+            ended_ms: self.ended_ms,
+            last_error: self.last_error.clone(),
+            partitions: self.partitions.iter().map(partition).collect(),
+        }
+    }
+
+    /// As long as the steps that are left take at the rate of those that are done.
+    fn left(&self, took: Duration) -> Option<Duration> {
+        let left = self.steps.checked_sub(self.steps_done)?;
+        let is_known = self.state == WorkerState::Working && self.steps_done > 0;
+        let millis = took.as_millis() * u128::from(left) / u128::from(self.steps_done.max(1));
+        is_known.then(|| Duration::from_millis(millis.try_into().unwrap_or(u64::MAX)))
+    }
+}

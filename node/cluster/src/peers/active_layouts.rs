@@ -1,0 +1,60 @@
+//! The peers that a node depends on, according to the layouts that are still active.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use trellis_link::PeerId;
+use trellis_spec::layout::{Layout, LayoutVersion};
+
+use super::standing::Standing;
+use crate::layouts::{Known, Layouts};
+
+/// Keeps the standing up to date on whom it depends.
+pub async fn depend_on_active_layouts(standing: Arc<Standing>, layouts: Arc<Layouts>, me: PeerId) {
+    let (mut changes, mut before) = (layouts.changes(), Vec::new());
+    loop {
+        let sets = others_of_active_layouts(&layouts.now(), me);
+        if sets != before {
+            standing.depend_on(sets.clone());
+            before = sets;
+        }
+        changes.changed().await;
+    }
+}
+
+/// Does a layout name the node that is newest, or still active for some partition?
+pub fn needed_by_layouts(layouts: Arc<Layouts>) -> impl Fn(PeerId) -> bool {
+    move |peer| {
+        let known = layouts.now();
+        let mut needed = active_layouts(&known).chain(known.peer.knowledge.newest());
+        needed.any(|layout| layout.members.iter().any(|member| member.key == peer.0))
+    }
+}
+
+/// The storage nodes, but for `me`, of each layout that is active for some partition.
+fn others_of_active_layouts(known: &Known, me: PeerId) -> Vec<Vec<PeerId>> {
+    let others = active_layouts(known).map(|layout| {
+        let storage = layout.members.iter().filter(|member| member.role.stores());
+        let lost = known.peer.knowledge.lost();
+        storage
+            .filter(|member| !lost.contains(&member.id))
+            .map(|member| PeerId(member.key))
+            .filter(|peer| *peer != me)
+            .collect()
+    });
+    others.collect()
+}
+
+/// The layouts that some partition needs.
+fn active_layouts(known: &Known) -> impl Iterator<Item = &Layout> {
+    let knowledge = &known.peer.knowledge;
+    let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
+    let active = partitions.flat_map(|partition| {
+        let view = knowledge.view(partition);
+        view.lo.0..=view.hi.0
+    });
+    let active: BTreeSet<u64> = active.collect();
+    active
+        .into_iter()
+        .filter_map(|version| knowledge.layout(LayoutVersion(version)))
+}

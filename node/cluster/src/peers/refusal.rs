@@ -1,0 +1,150 @@
+//! Why a node no longer serves: its data directory is an older copy, a copy of it runs elsewhere, or it has taken the address of
+//! another cluster's node.
+//!
+//! If a peer rejects an incarnation that it had accepted, another process has since reported to that peer with the same key. The
+//! same is certain if the position that the peer remembers keeps growing while this node is rejected. Otherwise the directory is
+//! an older copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use trellis_link::PeerId;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Refusal {
+    /// How far each peer remembers a log of this node that is not this one.
+    remembered: BTreeMap<PeerId, u64>,
+    why: Option<Reason>,
+}
+
+#[derive(Debug)]
+struct Reason {
+    text: Arc<str>,
+    cause: Cause,
+}
+
+/// The kind of a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The data directory is missing commits that a peer has seen.
+    OlderCopy,
+    /// Another process runs, or has run, with the same key.
+    Duplicate,
+    /// The node created a cluster at an address where another cluster expects one of its nodes.
+    WrongCluster,
+}
+
+impl Cause {
+    /// The reason for `/health`, which is public and so names no node or path.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Cause::OlderCopy => {
+                "this node can never serve again: its data directory is an older copy than its peers have seen. Replace \
+                 it with a new node: `trellis join --help`"
+            }
+            Cause::Duplicate => {
+                "this node has stopped serving: another process runs with a copy of its data directory, and the other \
+                 nodes use that one. Run `trellis status` for the next steps"
+            }
+            Cause::WrongCluster => {
+                "this node has stopped serving: it started with an empty volume, but another cluster expects one of its \
+                 nodes at this address. Check that the volume is mounted, and run `trellis status` for the next steps"
+            }
+        }
+    }
+}
+
+impl Refusal {
+    pub(super) fn new(cause: Cause, text: &str) -> Self {
+        let text = text.into();
+        Refusal {
+            remembered: BTreeMap::new(),
+            why: Some(Reason { text, cause }),
+        }
+    }
+
+    /// Of a node that found out in an earlier life that a copy of its folder runs elsewhere, which told of this commit.
+    pub(super) fn known(commit: u64) -> Self {
+        let text = format!(
+            "duplicate node: before this start, another process ran with a copy of this node's data directory and \
+             reported commit {commit}, and the other nodes continued with that process. {COPIED}"
+        );
+        Refusal::new(Cause::Duplicate, &text)
+    }
+
+    /// The refusal of a directory that an earlier incarnation found to be missing this commit.
+    pub(super) fn recorded(commit: u64) -> Self {
+        let text = format!(
+            "the data directory is an older copy: before this start, a peer had seen commit {commit} from this node, \
+             which this directory does not contain. {OUTDATED}"
+        );
+        Refusal::new(Cause::OlderCopy, &text)
+    }
+
+    pub(super) fn cause(&self) -> Option<Cause> {
+        self.why.as_ref().map(|why| why.cause)
+    }
+
+    /// The reason in one text, if any peer refuses the node.
+    pub fn why(&self) -> Option<Arc<str>> {
+        self.why.as_ref().map(|why| why.text.clone())
+    }
+
+    pub fn is_some(&self) -> bool {
+        self.why.is_some()
+    }
+
+    /// Whether another process is known to run, or to have run, with the same key.
+    pub fn is_copied(&self) -> bool {
+        self.cause() == Some(Cause::Duplicate)
+    }
+
+    /// A peer remembers commit `missing` of this node, whose log ended at `opened_at` when this life began. Returns what is to
+    /// be said, if that is news.
+    pub fn note(&mut self, peer: PeerId, missing: u64, opened_at: u64, was_welcome: bool) -> Option<Arc<str>> {
+        let before = self.remembered.insert(peer, missing);
+        let is_copied = was_welcome || before.is_some_and(|before| before < missing);
+        if self.is_copied() || (self.is_some() && !is_copied) {
+            return None;
+        }
+        let (cause, text) = match is_copied {
+            true => (Cause::Duplicate, copied(peer, missing, opened_at)),
+            false => (Cause::OlderCopy, outdated(peer, missing)),
+        };
+        let text: Arc<str> = text.into();
+        self.why = Some(Reason {
+            text: text.clone(),
+            cause,
+        });
+        Some(text)
+    }
+}
+
+/// What to do about two of one node.
+const COPIED: &str = "This process does not know what the other one promised, so it must not serve again. Stop it, \
+                      and keep its data directory until you have verified that no data is missing. If the other \
+                      process is the one that should not be running, stop it too. Neither can then be used again, so \
+                      replace them with a new node that has an empty data directory: `trellis node replace --help`";
+
+fn copied(peer: PeerId, missing: u64, opened_at: u64) -> String {
+    format!(
+        "duplicate node: another process is running with a copy of this node's data directory. This process started \
+         at commit {opened_at}; the other one has since reported commit {missing} to node {peer}, and the other \
+         nodes continue with it. {COPIED}"
+    )
+}
+
+/// What to do about an older copy.
+const OUTDATED: &str = "It may have lost acknowledged writes, so this node must not serve again, and a restart does not \
+                        change that. Stop it, keep the directory, and check whether the node is still running where \
+                        the copy was taken. If so, keep using that instance. If not, continue with the other nodes: \
+                        this machine can rejoin only as a new node with an empty data directory, which replaces the \
+                        old node: `trellis node replace --help`";
+
+fn outdated(peer: PeerId, missing: u64) -> String {
+    format!(
+        "the data directory is an older copy: node {peer} has seen commit {missing} from this node, which this \
+         directory does not contain. {OUTDATED}"
+    )
+}

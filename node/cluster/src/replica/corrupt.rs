@@ -1,0 +1,323 @@
+//! Corrupt rows at a replica. The rules are in [`trellis_spec::register::corrupt`].
+//!
+//! Versions without ceilings do not maintain them, so the bound for a corrupt row is never below the current time.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::table::{
+    BLOCK_MARKS, CEILINGS, CLOCK, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, LAYOUTS,
+    SCRUB, TALLIES,
+};
+use trellis_spec::derived;
+use trellis_spec::layout::Partition;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::corrupt::{promises_without_body, raised_ceiling, restores};
+use trellis_spec::register::{Accepted, Cell, Fetch, Request};
+use trellis_spec::row::{Blob, BlockName, Row, RowKey};
+use trellis_spec::stamp::Stamp;
+use trellis_storage::{Batch, Change, Room, RowsError, Versioned, corrupt_key};
+
+use super::Replica;
+use super::cells::{inline_is_apart, live_mut};
+use super::versions::corrupt::row_with_copy;
+use super::writer::Writer;
+use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
+use crate::wire::{decode, encode};
+
+/// A ceiling is this far above the stamp that raised it. It is well below the clock skew that replicas accept.
+const HEADROOM_US: u64 = 500_000;
+
+/// What a replica keeps in memory about the ceilings of the partitions under one lock.
+#[derive(Debug, Default)]
+pub(super) struct Ceilings {
+    current: BTreeMap<Partition, Stamp>,
+    /// The ceiling at the time at which each corrupt row was found. Later writes to other rows do not raise it.
+    frozen: BTreeMap<(PartitionEpoch, RowKey), Stamp>,
+}
+
+/// The state of a key that the row store lists as corrupt.
+#[derive(Debug)]
+pub(crate) enum Corrupt {
+    /// It was repaired, overwritten or removed, and is no longer listed.
+    Resolved,
+    /// The head of a register is intact and its inline body is lost.
+    Body(PartitionEpoch, RowKey, Accepted<Row>),
+    /// The inline body of a register passes its checksum, but does not match the digest in the head.
+    Altered(PartitionEpoch, RowKey),
+    /// The head of a register is lost. Only a ballot above this stamp replaces it.
+    Head(PartitionEpoch, RowKey, Stamp),
+    /// A row of another table.
+    Other,
+}
+
+/// The register that a key of the row store belongs to.
+pub(crate) fn register_of(stored: &[u8]) -> Option<(PartitionEpoch, &[u8])> {
+    let is_register = matches!(stored.first(), Some(&(HEADS | INLINE_BODIES)));
+    Some((epoch_of(stored).filter(|_| is_register)?, &stored[PREFIX_BYTES..]))
+}
+
+/// Whether a value has an inline body that does not match its digest.
+fn is_altered(held: &Accepted<Row>) -> bool {
+    held.content.live().is_some_and(|row| {
+        let body = row.clone().detach();
+        body.is_some_and(|body| row.body_digest() != Some(BlockName::of(&body)))
+    })
+}
+
+fn ceiling_key(partition: Partition) -> Bytes {
+    [&[CEILINGS][..], &partition.0.to_be_bytes()].concat().into()
+}
+
+impl Writer<'_> {
+    fn ceiling(&mut self, partition: Partition) -> Result<Stamp, CellsError> {
+        if let Some(ceiling) = self.trees.ceilings.current.get(&partition) {
+            return Ok(*ceiling);
+        }
+        let stored = self.cells.rows.get(&ceiling_key(partition))?.value;
+        let ceiling = stored.as_deref().map(decode).transpose()?.unwrap_or_default();
+        self.trees.ceilings.current.insert(partition, ceiling);
+        Ok(ceiling)
+    }
+
+    /// Adds a higher ceiling to the batch that stores `row`, if the row needs one. Returns it for [`Writer::stored_under`].
+    pub(super) fn raise_ceiling(
+        &mut self,
+        partition: Partition,
+        row: &Cell<Row>,
+        batch: &mut Batch,
+    ) -> Result<Option<Stamp>, CellsError> {
+        let raised = raised_ceiling(self.ceiling(partition)?, row, HEADROOM_US);
+        batch.extend(raised.map(|raised| (ceiling_key(partition), Change::Put(encode(&raised)))));
+        Ok(raised)
+    }
+
+    /// The batch of [`Writer::raise_ceiling`] was applied.
+    pub(super) fn stored_under(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
+        let Ceilings { current, frozen } = &mut self.trees.ceilings;
+        current.extend(raised.map(|raised| (epoch.partition, raised)));
+        if !frozen.is_empty() {
+            frozen.remove(&(epoch, key.to_vec()));
+        }
+    }
+
+    /// A stamp at or above everything that this corrupt row has promised or accepted.
+    pub(super) fn ceiling_of(&mut self, epoch: PartitionEpoch, key: &[u8], now_us: u64) -> Result<Stamp, CellsError> {
+        let ceiling = self.ceiling(epoch.partition)?.max(Stamp::new(now_us, 0));
+        Ok(*self
+            .trees
+            .ceilings
+            .frozen
+            .entry((epoch, key.to_vec()))
+            .or_insert(ceiling))
+    }
+
+    /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.
+    pub(super) fn replaced_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
+        self.distrust(epoch);
+        if !inline_is_apart(&self.cells.load(epoch, key, Fetch::Head)?.value) {
+            let body = (physical(INLINE_BODIES, epoch, key), Change::Remove);
+            self.cells.rows.apply_within(vec![body], Room::Upkeep)?;
+        }
+        Ok(())
+    }
+}
+
+impl Replica {
+    /// Whether no other replica of the partition can replace this one in a quorum.
+    pub(crate) fn is_sole_replica(&self, partition: Partition) -> bool {
+        self.sole_replica(partition) == Some(self.layouts.now().peer.me)
+    }
+
+    /// The replica of a partition, if its oldest active layout has only one.
+    pub fn sole_replica(&self, partition: Partition) -> Option<NodeId> {
+        let known = self.layouts.now();
+        let knowledge = &known.peer.knowledge;
+        let replicas = knowledge.layout(knowledge.view(partition).lo)?.replicas(partition);
+        replicas.first().copied().filter(|_| replicas.len() == 1)
+    }
+
+    /// Loads the part of a row that a request needs.
+    pub(super) fn load_for(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        request: &Request<Row>,
+    ) -> Result<Versioned<Cell<Row>>, CellsError> {
+        let fetch = match request {
+            Request::Read(fetch) => *fetch,
+            Request::Prepare { .. } => Fetch::Full,
+            Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => Fetch::Head,
+        };
+        let needs_only_head = || promises_without_body::<_, NodeRules>(request, self.is_sole_replica(epoch.partition));
+        match self.cells.load(epoch, key, fetch) {
+            Err(error) if error.is_corrupt() && needs_only_head() => self.cells.load(epoch, key, Fetch::Head),
+            loaded => loaded,
+        }
+    }
+
+    /// At most `limit` keys that the row store lists as corrupt, after the given one.
+    pub(crate) fn corrupt_keys(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Bytes>, CellsError> {
+        let from = corrupt_key(&after.map(|after| [after, &[0]].concat()).unwrap_or_default());
+        let listed = self.cells.rows.scan(&from, &[CORRUPT_KEYS + 1], limit)?.value;
+        Ok(listed.into_iter().map(|(key, _)| key.slice(1..)).collect())
+    }
+
+    /// Reads a listed key again, and removes it from the list unless it is still corrupt.
+    pub(crate) fn examine(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
+        let found = match register_of(stored) {
+            Some((epoch, key)) if self.epoch(epoch.partition) == Some(epoch) => self.examine_register(epoch, key)?,
+            // This node has left the partition.
+            Some(_) => Corrupt::Resolved,
+            None => match self.cells.rows.get(stored) {
+                Err(RowsError::Corrupt) => self.rewrite_local(stored)?,
+                found => found.map(|_| Corrupt::Resolved)?,
+            },
+        };
+        if matches!(found, Corrupt::Resolved) {
+            let unlisted = (corrupt_key(stored), Change::Remove);
+            self.cells.rows.apply_within(vec![unlisted], Room::Upkeep)?;
+        }
+        Ok(found)
+    }
+
+    /// Replaces a corrupt row that is not replicated, if the node can do that alone.
+    fn rewrite_local(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
+        let change = match stored.first() {
+            Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(stored),
+            Some(&LAYOUTS) if self.layouts.rewrite(stored)? => return Ok(Corrupt::Resolved),
+            // A mark has no effect while the block has a reference.
+            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.env.clock.wall_us()))),
+            // The scrub starts over, the next start counts the usage again, and the date is recorded again.
+            Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
+            Some(_) | None => return Ok(Corrupt::Other),
+        };
+        let row = (Bytes::copy_from_slice(stored), change);
+        self.cells.rows.apply_within(vec![row], Room::Upkeep)?;
+        Ok(Corrupt::Resolved)
+    }
+
+    /// Replaces a corrupt row that only bounds or summarises the rows of a partition.
+    fn rewrite_in_partition(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
+        let Some(&[table, high, low]) = stored.first_chunk::<3>() else {
+            return Ok(Corrupt::Other);
+        };
+        let partition = Partition(u16::from_be_bytes([high, low]));
+        let mut rows = self.cells.lock(partition);
+        if self.cells.rows.get(stored).is_ok() {
+            return Ok(Corrupt::Resolved);
+        }
+        let now_us = self.now_us().max(self.greatest_us());
+        let change = match (table, epoch_of(stored)) {
+            (CEILINGS, _) => {
+                let bound = derived::ceiling::<NodeRules>(now_us, self.skew_us());
+                Change::Put(encode(rows.trees.ceilings.current.entry(partition).or_insert(bound)))
+            }
+            (_, Some(epoch)) if self.epoch(partition) != Some(epoch) => Change::Remove,
+            (TALLIES, Some(epoch)) => return rows.forget_tallies(epoch).map(|()| Corrupt::Resolved),
+            (FLOORS, _) => {
+                let watermark = derived::watermark::<NodeRules>(now_us, rows.ceiling(partition)?);
+                Change::Put(encode(&watermark))
+            }
+            // Only the presence of a mark matters, and a superfluous one is harmless.
+            _ => Change::Put(encode(&())),
+        };
+        let row = (Bytes::copy_from_slice(stored), change);
+        self.cells.rows.apply_within(vec![row], Room::Upkeep)?;
+        Ok(Corrupt::Resolved)
+    }
+
+    /// Replaces a corrupt gate or fence. `value` must reflect a state of the bucket that was read after the corruption was found.
+    pub(crate) fn restore_derived(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        value: Accepted<Row>,
+    ) -> Result<(), CellsError> {
+        let mut rows = self.cells.lock(epoch.partition);
+        if self.has_lost_head(epoch, key) {
+            let (promised, accepted) = (value.ballot, Some(value));
+            rows.replace(epoch, key, &Cell::default(), Cell { promised, accepted }, Room::Upkeep)?;
+            rows.replaced_corrupt(epoch, key)?;
+            self.repairs.doubt(&[epoch.partition]);
+        }
+        Ok(())
+    }
+
+    fn examine_register(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<Corrupt, CellsError> {
+        let mut rows = self.cells.lock(epoch.partition);
+        let head = match self.cells.load(epoch, key, Fetch::Head) {
+            Err(error) if error.is_corrupt() => {
+                let ceiling = rows.ceiling_of(epoch, key, self.env.clock.wall_us())?;
+                return Ok(Corrupt::Head(epoch, key.to_vec(), ceiling));
+            }
+            head => head?.value,
+        };
+        match (self.cells.load(epoch, key, Fetch::Full), head.accepted) {
+            (Err(error), Some(held)) if error.is_corrupt() => Ok(Corrupt::Body(epoch, key.to_vec(), held)),
+            (Ok(whole), _) if whole.value.accepted.as_ref().is_some_and(is_altered) => {
+                Ok(Corrupt::Altered(epoch, key.to_vec()))
+            }
+            (whole, _) => whole.map(|_| Corrupt::Resolved),
+        }
+    }
+
+    /// Lists the inline body of an object, version, annotation or part as corrupt if it does not match its digest. The same applies
+    /// to the copy of a version in the current row. `held` is the value of the row `key`.
+    pub(super) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
+        let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
+        let Some((epoch, row)) = self.epoch(partition).zip(held.content.live()).filter(|_| is_data) else {
+            return;
+        };
+        let altered_copy = row_with_copy(key, row).filter(|copy| {
+            let copy = self.cells.load(epoch, copy, Fetch::Full);
+            copy.is_ok_and(|copy| copy.value.accepted.as_ref().is_some_and(is_altered))
+        });
+        for altered in is_altered(held)
+            .then_some(key)
+            .into_iter()
+            .chain(altered_copy.as_deref())
+        {
+            tracing::error!(key = %altered.escape_ascii(), "an inline body does not match its digest; check the memory and the disk");
+            let listed = corrupt_key(&physical(INLINE_BODIES, epoch, altered));
+            // After a failure, the next read lists it.
+            let _ = (self.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], Room::Upkeep);
+        }
+    }
+
+    /// Stores the inline body of `offered` if it is the body of the row. Returns whether it was.
+    pub(crate) fn restore_body(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        offered: &Accepted<Row>,
+    ) -> Result<bool, CellsError> {
+        let _rows = self.cells.lock(epoch.partition);
+        let held = self.cells.load(epoch, key, Fetch::Head)?.value.accepted;
+        let body = offered.content.live().and_then(|row| row.clone().detach());
+        let Some(body) = body.filter(|_| held.is_some_and(|held| restores(&held, offered) && !is_altered(offered)))
+        else {
+            return Ok(false);
+        };
+        self.store_body(epoch, key, &body).map(|()| true)
+    }
+
+    /// Restores the inline body of a version from the current row of its key, or the reverse. Returns whether it did.
+    pub(crate) fn restore_body_locally(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<bool, CellsError> {
+        let _rows = self.cells.lock(epoch.partition);
+        let mut cell = self.cells.load(epoch, key, Fetch::Head)?.value;
+        let body = live_mut(&mut cell).and_then(|held| {
+            let other = physical(INLINE_BODIES, epoch, &row_with_copy(key, held)?);
+            let body = self.cells.rows.get(&other).ok()?.value?;
+            (held.body_digest() == Some(BlockName::of(&body))).then(|| Blob::from(&body[..]))
+        });
+        body.map_or(Ok(false), |body| self.store_body(epoch, key, &body).map(|()| true))
+    }
+
+    fn store_body(&self, epoch: PartitionEpoch, key: &[u8], body: &Blob) -> Result<(), CellsError> {
+        let body = Change::Put(Bytes::copy_from_slice(body));
+        let batch = vec![(physical(INLINE_BODIES, epoch, key), body)];
+        Ok(self.cells.rows.apply_within(batch, Room::Upkeep).map(drop)?)
+    }
+}

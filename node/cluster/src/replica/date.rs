@@ -1,0 +1,34 @@
+//! The replica's use of the [date](trellis_spec::date).
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::date::Dates;
+use trellis_storage::RowsError;
+
+use super::Replica;
+
+impl Replica {
+    /// The time for each purpose. A replica without a standing has no peers to compare its clock with.
+    pub fn dates(&self) -> Dates {
+        match self.standing() {
+            Some(standing) => standing.clock().dates(),
+            None => Dates::exact(self.env.clock.wall_us()),
+        }
+    }
+
+    /// Accepts the clock of a single node. Returns false in a cluster.
+    pub async fn confirm_date(&self) -> Result<bool, RowsError> {
+        match self.standing() {
+            Some(standing) => standing.clock().confirm(self.cells.rows.as_ref()).await,
+            None => Ok(false),
+        }
+    }
+
+    /// The time that new stamps are compared with.
+    pub(super) fn now_us(&self) -> u64 {
+        self.dates().admission::<NodeRules>(self.greatest_us())
+    }
+
+    pub(super) fn skew_us(&self) -> u64 {
+        self.limits.clock_skew_max_ms.saturating_mul(1000)
+    }
+}

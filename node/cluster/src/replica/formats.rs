@@ -1,0 +1,42 @@
+//! The data format of a replica's rows, which decides the peers that it serves ([`trellis_spec::compatibility`]).
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::compatibility::{Check, admits};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::Placement;
+use trellis_storage::FOLDER_FORMAT;
+
+use super::Replica;
+use super::cells::live_mut;
+use crate::common::keyspace::CellsError;
+use crate::wire::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING, format_for};
+
+impl Replica {
+    /// Whether this replica serves a peer that reads formats up to `readable`.
+    pub(crate) fn admits_format(&self, readable: u32, check: Check) -> bool {
+        // A store without a disk reports a format that no version reads.
+        admits::<NodeRules>(readable, self.rows_format().min(FOLDER_FORMAT), check)
+    }
+
+    /// Raises the format if a bucket has versioning. Earlier versions did so only on the replicas of the bucket's index, which
+    /// leaves its row and the encryption keys of its locked versions unprotected.
+    pub(super) fn enter_format_of_buckets(&self) -> Result<(), CellsError> {
+        let known = self.layouts.now();
+        let system = known.peer.knowledge.newest();
+        let epoch = system.and_then(|layout| self.epoch(Placement::System.partition(layout)));
+        let Some(epoch) = epoch.filter(|_| (SINCE_EXTENDED_ROWS..SINCE_VERSIONING).contains(&self.rows_format()))
+        else {
+            return Ok(());
+        };
+        for key in self.cells.keys(epoch, b"b", b"c", usize::MAX)? {
+            let mut cell = match self.cells.load(epoch, &key, Fetch::Full) {
+                Err(error) if error.is_corrupt() => continue,
+                loaded => loaded?.value,
+            };
+            if let Some(format) = live_mut(&mut cell).and_then(|row| format_for(row)) {
+                self.cells.rows.enter_format(format)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! The audit of a partition's items, which rebuilds lost item rows from their value rows and corrects the sums.
+//!
+//! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only partly
+//! read are kept in memory, and include the changes to the items that it has passed.
+
+use std::collections::BTreeMap;
+
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
+use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
+use trellis_spec::gate::Gate;
+use trellis_spec::row::{Blob, RowKey};
+use trellis_storage::{Batch, Change, Room};
+
+use super::sums::{Sums, digest};
+use super::tables::Loaded;
+use super::writer::{ItemWriter, sums_row};
+use crate::common::item_keys::{bucket_prefix_of, partition_prefix_of};
+use crate::common::keyspace::{CellsError, PREFIX_BYTES};
+use crate::replica::Replica;
+use crate::replica::fencing::{Refused, RequestContext};
+use crate::wire::{decode, encode};
+
+/// The number of items in one step.
+const STEP_ITEMS: usize = 200;
+
+/// The progress of an audit. The default is its start.
+#[derive(Debug, Default)]
+pub(super) struct Audit {
+    /// The first item that has not been read.
+    next: RowKey,
+    /// The sums of the items before it, for the rows that have not been compared yet.
+    sums: BTreeMap<(u8, RowKey), Sums>,
+}
+
+impl Audit {
+    /// Records a change of an item's sums.
+    pub(super) fn record(&mut self, key: &[u8], delta: Sums) {
+        if *key < self.next[..] {
+            for (table, prefix, share) in delta.shares(key) {
+                if self.next.starts_with(prefix) {
+                    self.add(table, prefix, share);
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, table: u8, prefix: &[u8], share: Sums) {
+        let sums = self.sums.entry((table, prefix.to_vec())).or_default();
+        *sums = sums.plus(share);
+    }
+}
+
+/// The result of one step of an audit.
+#[derive(Debug, Default)]
+pub struct Audited {
+    /// The items that have lost a value row, which only another replica can supply.
+    pub incomplete: Vec<RowKey>,
+    /// Whether an item row or a sum was missing or wrong.
+    pub found_damage: bool,
+    pub is_finished: bool,
+}
+
+impl Replica {
+    /// Audits the next page. `restart` abandons the audit in progress.
+    pub fn audit_items(&self, at: RequestContext, restart: bool) -> Result<Audited, Refused> {
+        self.writing_items(at, |writer| {
+            if restart {
+                writer.state.audit = Audit::default();
+            }
+            let audited = writer.audit_page();
+            if audited.as_ref().is_ok_and(|audited| audited.found_damage) {
+                writer.state.needs_sync = true;
+            }
+            audited.inspect_err(|_| writer.state.audit = Audit::default())
+        })
+    }
+
+    /// Repairs the missing and corrupt value rows of an item, given the values that a quorum has.
+    pub(crate) fn restore_values(
+        &self,
+        at: RequestContext,
+        key: &RowKey,
+        values: Vec<Value<Blob>>,
+    ) -> Result<(), Refused> {
+        self.writing_items(at, |writer| {
+            let mut rows = writer.tables.rows_of(key)?;
+            writer.tables.load_values(key, &mut rows, |_| true)?;
+            let mut unrecoverable = Vec::new();
+            for dot in rows
+                .values
+                .keys()
+                .filter(|dot| values.iter().all(|value| value.dot != **dot))
+            {
+                if writer.tables.value(key, *dot)?.is_none() {
+                    unrecoverable.push(*dot);
+                }
+            }
+            writer.offer(key, &rows, values, false)?;
+            writer.forget(key, &unrecoverable)
+        })
+    }
+
+    /// Replaces a corrupt row of the vector. Anti-entropy restores the dots that are not in memory either.
+    pub(crate) fn restore_vector(&self, at: RequestContext, stored: &[u8]) -> Result<(), Refused> {
+        self.writing_items(at, |writer| {
+            writer.rewrite_vector()?;
+            match writer.tables.rows.get(stored) {
+                Ok(_) => Ok(()),
+                Err(_) => writer.apply_in_chunks(&[(stored.to_vec().into(), Change::Remove)]),
+            }
+        })
+    }
+}
+
+impl ItemWriter<'_> {
+    fn audit_page(&mut self) -> Result<Audited, CellsError> {
+        let (from, mut audited) = (self.state.audit.next.clone(), Audited::default());
+        let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
+        for (key, loaded) in &page.items {
+            if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
+                self.rebuild(key, loaded)?;
+                audited.found_damage = true;
+            }
+        }
+        if audited.found_damage {
+            page = self.tables.page(&from, None, STEP_ITEMS)?.value;
+        }
+        for (key, loaded) in &page.items {
+            if loaded.digest().is_none() {
+                audited.incomplete.push(key.clone());
+            }
+            let mut sums = loaded.sums;
+            // Otherwise a replica that never received a lost value could have the same digest. It would then skip the pages
+            // of a sync, which report the loss, and take the value for replaced.
+            if !loaded.rows.lost().is_empty() {
+                sums.row_digest = sums
+                    .row_digest
+                    .wrapping_add(digest(&[key, &encode(&loaded.rows.lost())]));
+            }
+            for (table, prefix, share) in sums.shares(key) {
+                self.state.audit.add(table, prefix, share);
+            }
+        }
+        let next = page.next.as_deref();
+        let mut changes = self.wrong_sums(
+            PARTITION_KEY_SUMS,
+            partition_prefix_of(&from),
+            next.map(partition_prefix_of),
+        )?;
+        changes.extend(self.wrong_sums(BUCKET_ITEM_SUMS, bucket_prefix_of(&from), next.map(bucket_prefix_of))?);
+        self.apply_in_chunks(&changes)?;
+        audited.found_damage |= !changes.is_empty();
+        audited.is_finished = page.next.is_none();
+        self.state.audit.next = page.next.unwrap_or_default();
+        Ok(audited)
+    }
+
+    /// Compares the stored sums of the prefixes that the audit has read completely, and returns the corrections.
+    fn wrong_sums(&mut self, table: u8, from: &[u8], to: Option<&[u8]>) -> Result<Batch, CellsError> {
+        let is_complete = |(of, prefix): &(u8, RowKey), _: &mut Sums| *of == table && to != Some(prefix);
+        let counted = self.state.audit.sums.extract_if(.., is_complete);
+        let mut counted: BTreeMap<RowKey, Sums> = counted.map(|((_, prefix), sums)| (prefix, sums)).collect();
+        let (start, end) = self.tables.bounds(table, from, to);
+        let mut changes = Batch::new();
+        for (key, row) in self.tables.rows.scan(&start, &end, usize::MAX)?.value {
+            let sums = counted.remove(&key[PREFIX_BYTES..]).unwrap_or_default();
+            if decode(&row) != Ok(sums) {
+                changes.push((key, sums_row(sums)));
+            }
+        }
+        let missing = counted.into_iter().filter(|(_, sums)| *sums != Sums::default());
+        changes.extend(missing.map(|(prefix, sums)| (self.tables.key(table, &prefix), sums_row(sums))));
+        Ok(changes)
+    }
+
+    /// Removes every trace of values whose content is lost and that a quorum does not have, typically because their write
+    /// failed. Like any [lost](ItemRows::lost) dot, they then count as never received. Keeping them would block reads
+    /// whenever another replica is offline.
+    fn forget(&mut self, key: &RowKey, dots: &[Dot]) -> Result<(), CellsError> {
+        if dots.is_empty() {
+            return Ok(());
+        }
+        // The vector changes first. After a crash in between, the values must not look replaced.
+        self.remove_from_vector(dots)?;
+        let mut item = self.tables.item(key)?.value.item;
+        item.entries.retain(|dot, _| !dots.contains(dot));
+        let (put, delete) = (BTreeMap::new(), dots.to_vec());
+        let items = vec![(key.clone(), ItemChange { item, put, delete })];
+        self.commit(
+            &causal::Batch {
+                items,
+                ..Default::default()
+            },
+            Room::Upkeep,
+        )
+    }
+
+    /// Offers the lost values of an item to this replica itself.
+    fn rebuild(&mut self, key: &RowKey, loaded: &Loaded) -> Result<(), CellsError> {
+        let mut values = Vec::new();
+        for dot in loaded.rows.lost() {
+            values.extend((self.tables.value(key, dot)?).map(|(entry, bytes)| Value { dot, entry, bytes }));
+        }
+        self.offer(key, &loaded.rows, values, loaded.is_corrupt)
+    }
+
+    /// Applies an offer regardless of the gate. A corrupt item row is replaced even if the offer changes nothing.
+    fn offer(
+        &mut self,
+        key: &RowKey,
+        rows: &ItemRows<Blob>,
+        values: Vec<Value<Blob>>,
+        is_corrupt: bool,
+    ) -> Result<(), CellsError> {
+        let request = Request::Offer(Offer {
+            values,
+            gone: Vec::new(),
+        });
+        let (_, mut batch) = (self.state.replica).serve::<_, NodeRules>(key, rows, Gate::Open, &request);
+        if is_corrupt && batch.items.is_empty() {
+            let (item, put, delete) = Default::default();
+            batch.items.push((key.clone(), ItemChange { item, put, delete }));
+        }
+        self.commit(&batch, Room::Upkeep)
+    }
+}

@@ -1,0 +1,101 @@
+//! The bodies of [`Call::Items`](trellis_spec::peer::Call::Items) and its answer.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use trellis_spec::causal::index::{Occupancy, Totals};
+use trellis_spec::causal::range::{RangeReport, Scanned};
+use trellis_spec::causal::sync::{SourcePage, Summary};
+use trellis_spec::causal::{Marker, Request, Response};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{Blob, BucketId, RowKey};
+
+use super::watches::WatchId;
+use crate::common::item_keys::{DirectedKey, ItemRange};
+
+/// A request, and how to respond to it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ItemMessage<C = ItemCall> {
+    pub call: C,
+    /// The ID under which a watch is registered.
+    pub watch: Option<WatchId>,
+    /// Whether the request uses the bulk lane, so that its response may be large.
+    pub(crate) is_bulk: bool,
+}
+
+/// A request about the items of one partition.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ItemCall {
+    /// A request about one item.
+    Item(RowKey, Request<Blob>),
+    /// Requests a page of a range.
+    Scan(ScanRequest),
+    /// Requests an item of the range that outdates the marker, as soon as there is one.
+    WatchRange(ItemRange, Marker),
+    /// Requests the totals of at most this many partition keys.
+    Index(ItemRange, u32),
+    /// Asks whether a bucket has a live value.
+    Occupancy(BucketId),
+    /// Requests the summary that starts a sync.
+    Summary,
+    /// Requests a page of a sync.
+    Pull(PullRequest),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ScanRequest {
+    pub range: ItemRange,
+    /// The maximum number of items to examine.
+    pub limit: u32,
+    /// The replicas that send the content of values.
+    pub(crate) content_from: Vec<NodeId>,
+    /// The marker of a range poll. The response omits the items that it covers, and includes the replica's vector.
+    pub since: Option<Marker>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PullRequest {
+    pub from: RowKey,
+    /// The exclusive end, or `None` for the end of the partition.
+    pub to: Option<RowKey>,
+    /// The digests of the receiver's items in this range, in ascending order. The source omits identical items.
+    pub digests: Vec<u64>,
+}
+
+/// A source's summary, and the digest of all its items at that moment.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SourceState {
+    pub summary: Summary,
+    pub digest: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PulledItems {
+    pub page: SourcePage<RowKey, Blob>,
+    /// The digests of the items that the page omits, in ascending order.
+    pub(crate) omitted: Vec<u64>,
+}
+
+/// The response to an [`ItemCall`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ItemReply {
+    Item(Response<Blob>),
+    Scanned(Scanned<DirectedKey, Blob>),
+    Range(RangeReport<RowKey, Blob>),
+    /// The totals of partition keys, and the first key that was not examined.
+    Index(BTreeMap<DirectedKey, Totals>, Option<DirectedKey>),
+    Occupancy(Occupancy),
+    Summary(SourceState),
+    Pulled(PulledItems),
+    /// The watch is registered in the session with this nonce.
+    Watching(u64),
+    /// The response does not fit the control lane. The request must be repeated on the bulk lane.
+    TooLarge,
+}
+
+impl ItemCall {
+    /// Whether the request registers a watch.
+    pub(crate) fn is_watch(&self) -> bool {
+        matches!(self, ItemCall::Item(_, Request::Watch(..)) | ItemCall::WatchRange(..))
+    }
+}

@@ -1,0 +1,251 @@
+//! The replica of K2V items. [`trellis_spec::causal`] has the rules; this module stores their results.
+//!
+//! Items have their own lock for each partition. A request passes epoch fencing and reads the gate under that lock, so a
+//! sync or an emptiness check that follows a change of view or gate sees every write that preceded it.
+
+mod audit;
+pub(crate) mod message;
+mod pull;
+mod scan;
+pub mod sums;
+mod sweep;
+pub mod tables;
+pub(crate) mod watches;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::table::BUCKET_ITEM_SUMS;
+use trellis_link::Lane;
+use trellis_spec::causal::index::Occupancy;
+use trellis_spec::causal::{ItemRows, Request, Response};
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::Answer;
+use trellis_spec::row::{Address, Blob, BucketId, RowKey};
+use trellis_storage::{Position, Room, Versioned};
+
+use super::fencing::{Refused, RequestContext};
+use super::{Answered, Replica};
+use crate::common::amount::Amount;
+use crate::common::item_keys::bucket_in;
+use crate::common::kept::PartitionLocks;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::wire::{decode, encode};
+use message::{ItemCall, ItemMessage, ItemReply};
+use sums::Sums;
+use tables::Tables;
+use watches::{WatchId, Watched, Watches};
+use writer::{ItemWriter, PartitionItems};
+
+/// The maximum size of a response on the control lane, which leaves room for the head of its message.
+const CONTROL_REPLY_MAX_BYTES: usize = Lane::Control.message_max_bytes() - 1024;
+
+/// The state of a node's items that is not in the row store.
+#[derive(Debug)]
+pub(super) struct Items {
+    partitions: PartitionLocks<BTreeMap<Partition, PartitionItems>>,
+    watches: Watches,
+}
+
+impl Items {
+    pub(super) fn new() -> Self {
+        Items {
+            partitions: PartitionLocks::new(),
+            watches: Watches::default(),
+        }
+    }
+}
+
+/// A response, the gate of its bucket, and the position that must be durable before it is sent.
+struct Served {
+    reply: ItemReply,
+    gate: Gate,
+    written_at: Position,
+}
+
+impl Served {
+    fn new(reply: ItemReply, gate: &Versioned<GateState>, written_at: Position) -> Self {
+        Served {
+            reply,
+            gate: gate.value.gate,
+            written_at: written_at.max(gate.written_at),
+        }
+    }
+
+    /// A response that concerns no particular bucket.
+    fn ungated(reply: ItemReply, written_at: Position) -> Self {
+        let gate = Gate::Open;
+        Served {
+            reply,
+            gate,
+            written_at,
+        }
+    }
+}
+
+impl Replica {
+    /// Serves the body of a [`Call::Items`](trellis_spec::peer::Call::Items).
+    #[boxed]
+    pub(super) async fn answer_items(&self, at: RequestContext, body: Bytes) -> Result<Answered, Refused> {
+        let Ok(ItemMessage { call, watch, is_bulk }) = decode::<ItemMessage>(&body) else {
+            tracing::warn!("cannot decode a peer's request about items");
+            return Ok((Answer::Failed, Bytes::new()));
+        };
+        let (answer, reply) = self.serve_items(at, &call, watch).await?;
+        match encode(&reply) {
+            body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((answer, body)),
+            _ => Ok((answer, encode(&ItemReply::TooLarge))),
+        }
+    }
+
+    /// Serves a request of this node, without encoding it.
+    pub(crate) async fn serve_items_here(
+        &self,
+        at: RequestContext,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> (Answer, Option<ItemReply>) {
+        if !self.may_serve_here().await {
+            return (Answer::Failed, None);
+        }
+        match self.serve_items(at, call, watch).await {
+            Ok((answer, reply)) => (answer, Some(reply)),
+            Err(refused) => (Box::pin(self.refuse(refused)).await, None),
+        }
+    }
+
+    #[boxed]
+    async fn serve_items(
+        &self,
+        at: RequestContext,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> Result<(Answer, ItemReply), Refused> {
+        let served = match call {
+            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, key, request)?,
+            ItemCall::Item(key, request) => {
+                self.cells.ready().await?;
+                self.change_item(at, key, request, watch)?
+            }
+            ItemCall::Scan(request) => self.scan_items(at, request)?,
+            ItemCall::WatchRange(range, marker) => Box::pin(self.watch_range(at, range, marker, watch)).await?,
+            ItemCall::Index(range, limit) => self.scan_index(at, range, *limit)?,
+            ItemCall::Occupancy(bucket) => self.occupancy(at, *bucket)?,
+            ItemCall::Summary => self.summarize_items(at)?,
+            ItemCall::Pull(request) => self.export_items(at, request)?,
+        };
+        self.durable(served.written_at).await?;
+        let answer = Answer::Items {
+            gate: served.gate,
+            is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
+        };
+        Ok((answer, served.reply))
+    }
+
+    /// The sums of a bucket's items in one partition.
+    pub(super) fn item_sums(&self, epoch: PartitionEpoch, bucket: BucketId) -> Result<Versioned<Sums>, CellsError> {
+        self.tables(epoch).sums(BUCKET_ITEM_SUMS, &bucket.0)
+    }
+
+    /// The number and size of the live items in one partition.
+    pub(super) fn item_amount(&self, partition: Partition) -> Amount {
+        let total = self.epoch(partition).and_then(|epoch| self.tables(epoch).total().ok());
+        let counts = total.unwrap_or_default().totals.counts;
+        Amount {
+            rows: counts.entries,
+            blocks: 0,
+            bytes: counts.bytes,
+        }
+    }
+
+    fn read_item(&self, at: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, Refused> {
+        self.reading_items(at, |tables| {
+            let Versioned { value, written_at } = tables.item(key)?;
+            let (me, item, values) = (self.layouts.now().peer.me, value.item, BTreeMap::new());
+            let mut rows = ItemRows { item, values };
+            tables.load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
+            let reply = ItemReply::Item(Response::Values(rows.to_values()));
+            Ok(Served::new(reply, &self.item_gate(tables, bucket_in(key))?, written_at))
+        })
+    }
+
+    fn change_item(
+        &self,
+        at: RequestContext,
+        key: &RowKey,
+        request: &Request<Blob>,
+        watch: Option<WatchId>,
+    ) -> Result<Served, Refused> {
+        self.writing_items(at, |writer| {
+            let (me, gate) = (
+                self.layouts.now().peer.me,
+                self.item_gate(writer.tables, bucket_in(key))?,
+            );
+            let mut rows = writer.tables.rows_of(key)?;
+            (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
+            let (response, batch) = (writer.state.replica).serve::<_, NodeRules>(key, &rows, gate.value.gate, request);
+            // Deletes and the offers that reads depend on may use the reserve of a disk that is nearly full.
+            let is_insert = matches!(request, Request::Write(value) if value.is_live());
+            writer.commit(&batch, if is_insert { Room::New } else { Room::Upkeep })?;
+            let reply = match (response, watch) {
+                (Response::Watching, Some(id)) => ItemReply::Watching(self.watch(id, at, Watched::Item(key.clone()))),
+                (response, _) => ItemReply::Item(response),
+            };
+            Ok(Served::new(reply, &gate, writer.state.written_at))
+        })
+    }
+
+    fn occupancy(&self, at: RequestContext, bucket: BucketId) -> Result<Served, Refused> {
+        self.reading_items(at, |tables| {
+            let (gate, sums) = (self.item_gate(tables, bucket)?, self.item_sums(tables.epoch, bucket)?);
+            let reply = ItemReply::Occupancy(Occupancy {
+                gate: gate.value,
+                has_live_value: sums.value.totals.counts.entries != 0,
+            });
+            Ok(Served::new(reply, &gate, sums.written_at))
+        })
+    }
+
+    fn item_gate(&self, tables: Tables<'_>, bucket: BucketId) -> Result<Versioned<GateState>, CellsError> {
+        self.gate(tables.epoch, Some(&Address::item_gate(bucket, 0).key))
+    }
+
+    fn tables(&self, epoch: PartitionEpoch) -> Tables<'_> {
+        let rows = &*self.cells.rows;
+        Tables { rows, epoch }
+    }
+
+    /// Admits a request, and runs `work` while the partition's items cannot change.
+    fn reading_items<T>(
+        &self,
+        at: RequestContext,
+        work: impl FnOnce(Tables<'_>) -> Result<T, CellsError>,
+    ) -> Result<T, Refused> {
+        let _shared = self.items.partitions.share(at.partition);
+        Ok(work(self.tables(PartitionEpoch::of(&self.enter(at)?)))?)
+    }
+
+    /// Admits a request, and runs `work` with exclusive access to the partition's items.
+    fn writing_items<T>(
+        &self,
+        at: RequestContext,
+        work: impl FnOnce(&mut ItemWriter<'_>) -> Result<T, CellsError>,
+    ) -> Result<T, Refused> {
+        let mut partitions = self.items.partitions.lock(at.partition);
+        let tables = self.tables(PartitionEpoch::of(&self.enter(at)?));
+        let state = match partitions.entry(at.partition) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(PartitionItems::load(tables)?),
+        };
+        if state.epoch != tables.epoch {
+            *state = PartitionItems::load(tables)?;
+        }
+        let watches = &self.items.watches;
+        Ok(work(&mut ItemWriter { tables, state, watches })?)
+    }
+}

@@ -1,0 +1,214 @@
+//! Both ends of a [sync](trellis_spec::causal::sync) of items.
+//!
+//! Identical items are not transferred. The receiver sends the digests of a page of its own items, and the source omits
+//! the items that have one of them. If the digests of the whole partition are equal, no page is requested.
+
+use std::collections::BTreeMap;
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::causal::ItemRows;
+use trellis_spec::causal::sync::{SourcePage, SyncStep};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::row::{Blob, RowKey};
+use trellis_storage::Room;
+
+use super::Served;
+use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
+use super::tables::{Loaded, LoadedPage, Tables};
+use super::writer::ItemWriter;
+use crate::common::amount::Amount;
+use crate::common::keyspace::CellsError;
+use crate::replica::Replica;
+use crate::replica::fencing::{Refused, RequestContext};
+
+/// The maximum number of items in a page. Requests to the partition wait while a page is read or joined.
+const PAGE_ITEMS: usize = 500;
+/// An upper bound for the encoded size of a dot or an entry without its dots.
+const DOT_MAX_BYTES: usize = 20;
+
+/// The receiver's items in the range of a pull, at the time of the request.
+pub(crate) struct Snapshot {
+    from: RowKey,
+    page: LoadedPage,
+}
+
+impl Snapshot {
+    /// The request for the items that differ.
+    pub fn request(&self) -> PullRequest {
+        let mut digests: Vec<u64> = self.page.items.values().filter_map(Loaded::digest).collect();
+        digests.sort_unstable();
+        let (from, to) = (self.from.clone(), self.page.next.clone());
+        PullRequest { from, to, digests }
+    }
+}
+
+impl Replica {
+    pub(super) fn summarize_items(&self, at: RequestContext) -> Result<Served, Refused> {
+        self.writing_items(at, |writer| {
+            Ok(Served::ungated(
+                ItemReply::Summary(writer.source_state()?),
+                writer.state.written_at,
+            ))
+        })
+    }
+
+    pub(super) fn export_items(&self, at: RequestContext, request: &PullRequest) -> Result<Served, Refused> {
+        let mut pulled = self.reading_items(at, |tables| export(tables, request, self.limits.scan_max_bytes))?;
+        self.writing_items(at, |writer| {
+            writer.state.pulled_at = Some(self.env.clock.monotonic());
+            pulled.page.generation = writer.state.replica.generation();
+            Ok(Served::ungated(ItemReply::Pulled(pulled), writer.state.written_at))
+        })
+    }
+
+    /// Whether this replica has received every write that the source has.
+    pub(crate) fn has_writes_of(&self, at: RequestContext, source: &SourceState) -> Result<bool, Refused> {
+        self.writing_items(at, |writer| {
+            Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
+        })
+    }
+
+    /// Sets whether anti-entropy must compare the items even if the vectors show nothing missing. Returns the previous
+    /// setting.
+    pub(crate) fn set_items_need_sync(&self, at: RequestContext, needs_sync: bool) -> Result<bool, Refused> {
+        self.writing_items(at, |writer| {
+            Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))
+        })
+    }
+
+    /// Starts a sync from a quorum of `sets`, and returns the ID of its summaries.
+    pub(crate) fn start_item_sync(&self, at: RequestContext, sets: ReplicaSets) -> Result<u64, Refused> {
+        self.writing_items(at, |writer| Ok(writer.state.replica.start_sync(sets)))
+    }
+
+    /// Handles a source's summary.
+    pub(crate) fn import_summary(
+        &self,
+        at: RequestContext,
+        (id, from): (u64, NodeId),
+        source: SourceState,
+    ) -> Result<SyncStep<RowKey>, Refused> {
+        self.writing_items(at, |writer| {
+            let own = writer.source_state()?;
+            // A source without rows or dots adds nothing and removes nothing.
+            let is_blank = source.digest == 0 && source.summary.vector().is_empty();
+            let is_me = from == self.layouts.now().peer.me;
+            let has_differences = !is_me && !is_blank && source.digest != own.digest;
+            let summary = if is_me { own.summary } else { source.summary };
+            let page = summary.page_without_differences();
+            match writer.state.replica.on_summary(id, from, summary) {
+                SyncStep::Send(id, _) if !has_differences => Ok(writer.join((id, from), &page, &BTreeMap::new())?.0),
+                step @ (SyncStep::Send(..) | SyncStep::Wait | SyncStep::Done) => Ok(step),
+            }
+        })
+    }
+
+    /// Reads the page of this replica's items that starts at `from`.
+    pub(crate) fn snapshot_items(&self, at: RequestContext, from: RowKey) -> Result<Snapshot, Refused> {
+        let page = self
+            .reading_items(at, |tables| tables.page(&from, None, PAGE_ITEMS))?
+            .value;
+        Ok(Snapshot { from, page })
+    }
+
+    /// Joins the response to a snapshot's request. Also returns the amount that was copied.
+    pub(crate) fn import_page(
+        &self,
+        at: RequestContext,
+        source: (u64, NodeId),
+        snapshot: &Snapshot,
+        PulledItems { mut page, omitted }: PulledItems,
+    ) -> Result<(SyncStep<RowKey>, Amount), Refused> {
+        self.writing_items(at, |writer| {
+            let (mut own, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
+            while let Some(from) = next {
+                let mut loaded = writer.tables.page(&from, page.bound.as_deref(), PAGE_ITEMS)?.value;
+                own.append(&mut loaded.items);
+                next = loaded.next;
+            }
+            for (key, earlier) in &snapshot.page.items {
+                let Some(digest) = earlier.digest().filter(|digest| omitted.binary_search(digest).is_ok()) else {
+                    continue;
+                };
+                if own.get(key).and_then(Loaded::digest) == Some(digest) {
+                    own.remove(key);
+                } else {
+                    // The item has changed here since the request. The source still has it as it was. The snapshot has
+                    // no content, so its values are exported as lost, which leaves them as they are here.
+                    page.rows.insert(key.clone(), earlier.rows.export::<NodeRules>());
+                }
+            }
+            let own = own.into_iter().map(|(key, loaded)| (key, loaded.rows)).collect();
+            writer.join(source, &page, &own)
+        })
+    }
+
+    /// Waits until everything that was imported is durable.
+    pub(crate) async fn items_durable(&self, at: RequestContext) -> Result<(), Refused> {
+        let written_at = self.writing_items(at, |writer| Ok(writer.state.written_at))?;
+        self.durable(written_at).await
+    }
+}
+
+impl ItemWriter<'_> {
+    fn source_state(&self) -> Result<SourceState, CellsError> {
+        Ok(SourceState {
+            summary: self.state.replica.summary(),
+            digest: self.tables.total()?.row_digest,
+        })
+    }
+
+    fn join(
+        &mut self,
+        (id, from): (u64, NodeId),
+        page: &SourcePage<RowKey, Blob>,
+        own: &BTreeMap<RowKey, ItemRows<Blob>>,
+    ) -> Result<(SyncStep<RowKey>, Amount), CellsError> {
+        let (step, mut batch) = self.state.replica.on_page::<_, NodeRules>(id, from, page, own);
+        if self.state.replica.vector().contains_all(&batch.received) {
+            batch.received = Default::default();
+        }
+        let contents = batch.items.iter().flat_map(|(_, change)| change.put.values().flatten());
+        let amount = Amount {
+            rows: batch.items.len() as u64,
+            blocks: 0,
+            bytes: contents.map(|bytes| bytes.len() as u64).sum(),
+        };
+        let room = if amount.bytes > 0 { Room::New } else { Room::Upkeep };
+        self.commit(&batch, room)
+            .inspect_err(|_| self.state.replica.abandon_sync())?;
+        Ok((step, amount))
+    }
+}
+
+/// Reads a page of about `max_bytes`, without its generation.
+fn export(tables: Tables<'_>, request: &PullRequest, max_bytes: usize) -> Result<PulledItems, CellsError> {
+    let LoadedPage { items, next } = tables.page(&request.from, request.to.as_deref(), PAGE_ITEMS)?.value;
+    let mut page = SourcePage {
+        rows: BTreeMap::new(),
+        bound: next.or_else(|| request.to.clone()),
+        generation: 0,
+    };
+    let (mut omitted, mut bytes) = (Vec::new(), 0);
+    for (key, mut loaded) in items {
+        if let Some(digest) = loaded
+            .digest()
+            .filter(|digest| request.digests.binary_search(digest).is_ok())
+        {
+            omitted.push(digest);
+            continue;
+        }
+        let entries = loaded.rows.item.entries.values();
+        let sizes =
+            entries.map(|entry| entry.length.unwrap_or(0) as usize + (2 + entry.replaces.len()) * DOT_MAX_BYTES);
+        bytes += key.len() + loaded.rows.item.early.len() * DOT_MAX_BYTES + sizes.sum::<usize>();
+        if bytes > max_bytes && !page.rows.is_empty() {
+            page.bound = Some(key);
+            break;
+        }
+        tables.load_values(&key, &mut loaded.rows, |_| true)?;
+        page.rows.insert(key, loaded.rows.export::<NodeRules>());
+    }
+    omitted.sort_unstable();
+    Ok(PulledItems { page, omitted })
+}

@@ -1,0 +1,101 @@
+//! The replica's part in the garbage collection of items.
+
+use std::time::Duration;
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::causal::{Batch, ItemChange};
+use trellis_spec::gate::is_over;
+use trellis_spec::row::{BucketState, RowKey};
+use trellis_storage::Room;
+
+use super::tables::LoadedPage;
+use crate::common::item_keys::bucket_in;
+use crate::replica::Replica;
+use crate::replica::fencing::{Refused, RequestContext};
+
+/// The number of items in one step.
+const STEP_ITEMS: usize = 500;
+/// Pruning restarts the syncs that read from this replica, so it waits until none has done so for this long.
+const SYNC_IDLE: Duration = Duration::from_secs(60);
+
+/// The candidates for removal in one page of items.
+#[derive(Debug, Default)]
+pub(crate) struct Swept {
+    /// The items that have only old tombstones.
+    pub deleted: Vec<RowKey>,
+    /// The items whose bucket may have been deleted, because its gate is closed.
+    pub(crate) gated: Vec<RowKey>,
+    /// The start of the next page, if there is one.
+    pub next: Option<RowKey>,
+}
+
+impl Replica {
+    /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
+    pub(crate) fn sweep_items(&self, at: RequestContext, from: &[u8], before_ms: u64) -> Result<Swept, Refused> {
+        let (mut swept, mut with_early_dots) = (Swept::default(), Vec::new());
+        self.reading_items(at, |tables| {
+            let LoadedPage { items, next } = tables.page(from, None, STEP_ITEMS)?.value;
+            swept.next = next;
+            let mut last_gate = None;
+            for (key, loaded) in items {
+                let (bucket, item) = (bucket_in(&key), &loaded.rows.item);
+                let gate = match last_gate {
+                    Some((last, gate)) if last == bucket => gate,
+                    Some(_) | None => self.item_gate(tables, bucket)?.value.gate,
+                };
+                last_gate = Some((bucket, gate));
+                let is_old = (item.entries.values()).all(|entry| entry.length.is_none() && entry.time_ms < before_ms);
+                if gate.is_closed() {
+                    swept.gated.push(key.clone());
+                } else if is_old && !item.entries.is_empty() {
+                    swept.deleted.push(key.clone());
+                }
+                if !item.early.is_empty() {
+                    with_early_dots.push(key);
+                }
+            }
+            Ok(())
+        })?;
+        for key in with_early_dots {
+            self.prune_item(at, &key)?;
+        }
+        Ok(swept)
+    }
+
+    fn prune_item(&self, at: RequestContext, key: &RowKey) -> Result<(), Refused> {
+        self.writing_items(at, |writer| {
+            let now = self.env.clock.monotonic();
+            if (writer.state.pulled_at).is_some_and(|pulled_at| now < pulled_at + SYNC_IDLE) {
+                return Ok(());
+            }
+            let batch = writer.state.replica.prune(key, &writer.tables.item(key)?.value.item);
+            writer.commit(&batch, Room::Upkeep)
+        })
+    }
+
+    /// Removes these items if their bucket, whose state a quorum has reported, is deleted.
+    pub(crate) fn discard_items(
+        &self,
+        at: RequestContext,
+        keys: &[RowKey],
+        state: &BucketState,
+    ) -> Result<(), Refused> {
+        if !is_over::<NodeRules>(state) {
+            return Ok(());
+        }
+        keys.iter().try_for_each(|key| {
+            self.writing_items(at, |writer| {
+                let delete = writer.tables.rows_of(key)?.values.into_keys().collect();
+                let (item, put) = Default::default();
+                let items = vec![(key.clone(), ItemChange { item, put, delete })];
+                writer.commit(
+                    &Batch {
+                        items,
+                        ..Batch::default()
+                    },
+                    Room::Upkeep,
+                )
+            })
+        })
+    }
+}

@@ -1,0 +1,179 @@
+//! The replica's side of [local reads](trellis_spec::local): reports about rows, and the ledger that they rest on.
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::digest::leaves::LeafSet;
+use trellis_spec::layout::Partition;
+use trellis_spec::local::{Fences, Ledger, Report, Request, Response};
+use trellis_spec::peer::Answer;
+use trellis_spec::register::{Cell, Fetch};
+use trellis_spec::row::{Row, VersionedKey};
+use trellis_spec::version::{RowId, VersionId};
+use trellis_storage::{Position, Versioned};
+
+use super::Replica;
+use super::fencing::{Refused, RequestContext};
+use super::versions::loaded::LoadedKey;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::inventory::due::Occasion;
+
+/// An anti-entropy comparison that the ledger knows to be in progress.
+pub(crate) struct StartedComparison {
+    epoch: PartitionEpoch,
+    started_ms: u64,
+}
+
+/// The part of a report that depends on the kind of row.
+struct Held {
+    cell: Cell<Row>,
+    is_confirmed: bool,
+    agrees: Option<bool>,
+    is_legacy: bool,
+}
+
+impl Replica {
+    pub(super) async fn serve_local(&self, at: RequestContext, request: Request) -> Result<Answer, Refused> {
+        match request {
+            Request::Read {
+                key,
+                gate,
+                fetch,
+                max_stale_ms,
+            } => {
+                let (response, position) = self.report_row(at, &key, gate.as_deref(), fetch)?;
+                // The next comparison should end before this one is too old for the reader.
+                if let Response::Report { report, .. } = &response
+                    && report.staleness_ms.is_none_or(|ms| ms > max_stale_ms / 2)
+                {
+                    self.repairs.due.add([at.partition], Occasion::Turn);
+                }
+                self.durable(position).await?;
+                Ok(Answer::Local(response))
+            }
+            Request::Confirm { key, ballot } => {
+                let mut rows = self.cells.lock(at.partition);
+                let epoch = PartitionEpoch::of(&self.enter(at)?);
+                rows.trees.ledgers.entry(epoch).or_default().confirm(key, ballot);
+                Ok(Answer::Local(Response::Confirmed))
+            }
+        }
+    }
+
+    /// Reads the row, its gate, its fence and the ledger in one snapshot.
+    fn report_row(
+        &self,
+        at: RequestContext,
+        key: &[u8],
+        gate: Option<&[u8]>,
+        fetch: Fetch,
+    ) -> Result<(Response, Position), Refused> {
+        let trees = self.cells.share(at.partition);
+        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        self.check_row_fence(at, epoch, key)?;
+        let (gate, fence) = (self.gate(epoch, gate)?, self.fence_of_row(epoch, key)?);
+        let empty = Ledger::default();
+        let ledger = trees.ledgers.get(&epoch).map_or(&empty, |ledger| ledger);
+        let held = match VersionedKey::of_row(key, 0) {
+            Some((key, RowId::Current)) => self.held_version(epoch, &key, fetch, ledger)?,
+            Some((_, RowId::Version(_))) | None => self.held_row(epoch, key, fetch, ledger)?,
+        };
+        let report = Report {
+            accepted: held.value.cell.accepted,
+            is_confirmed: held.value.is_confirmed,
+            staleness_ms: ledger.staleness_ms::<NodeRules>(key, fence.as_ref(), self.ledger_ms()),
+            gate: gate.value.gate,
+            agrees: held.value.agrees,
+        };
+        let is_legacy = held.value.is_legacy;
+        let position = held.written_at.max(gate.written_at);
+        Ok((Response::Report { report, is_legacy }, position))
+    }
+
+    fn held_row(
+        &self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        fetch: Fetch,
+        ledger: &Ledger,
+    ) -> Result<Versioned<Held>, CellsError> {
+        let Versioned { value, written_at } = self.cells.load(epoch, key, fetch)?;
+        let value = Held {
+            is_confirmed: is_row_confirmed(ledger, key, &value),
+            cell: value,
+            agrees: None,
+            is_legacy: false,
+        };
+        Ok(Versioned { value, written_at })
+    }
+
+    fn held_version(
+        &self,
+        epoch: PartitionEpoch,
+        key: &VersionedKey,
+        fetch: Fetch,
+        ledger: &Ledger,
+    ) -> Result<Versioned<Held>, CellsError> {
+        let body = (fetch == Fetch::Full).then_some(RowId::Current);
+        let mut loaded = LoadedKey::load(&self.cells, epoch, key, body)?;
+        let agrees = Some(loaded.agrees()?);
+        let is_legacy = loaded.rows.current.accepted.is_none();
+        let row = match is_legacy {
+            true => RowId::Version(VersionId::Null),
+            false => RowId::Current,
+        };
+        let (cell, stored) = (loaded.stored_form(row), key.row(row).key);
+        let version = loaded.current().map(|version| RowId::Version(version.id));
+        let is_confirmed = match version {
+            Some(version) => {
+                let ballot = loaded.cell(version).map(Cell::ballot).unwrap_or_default();
+                ledger.is_version_confirmed::<NodeRules>((&stored, cell.ballot()), (&key.row(version).key, ballot))
+            }
+            None => is_row_confirmed(ledger, &stored, &cell),
+        };
+        let value = Held {
+            cell,
+            is_confirmed,
+            agrees,
+            is_legacy,
+        };
+        let written_at = loaded.written_at;
+        Ok(Versioned { value, written_at })
+    }
+
+    /// Tells the ledger that a comparison starts. Returns `None` for a partition of blocks, which has no ledger.
+    pub(crate) fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
+        let mut rows = (!self.is_of_blocks(partition)).then(|| self.cells.lock(partition))?;
+        let (epoch, started_ms) = (self.epoch(partition)?, self.ledger_ms());
+        let fences = self.fences(epoch).ok()?.into_iter();
+        let fences = fences.map(|fence| (fence.shard, fence.version)).collect();
+        let ledger = rows.trees.ledgers.entry(epoch).or_default();
+        ledger.start_comparison(started_ms, fences);
+        Some(StartedComparison { epoch, started_ms })
+    }
+
+    /// Whether this replica has purged a tombstone of the partition since its comparison started.
+    pub(crate) fn has_purged_during_comparison(&self, partition: Partition) -> bool {
+        let rows = self.cells.lock(partition);
+        let ledger = self.epoch(partition).and_then(|epoch| rows.trees.ledgers.get(&epoch));
+        ledger.is_some_and(|ledger| ledger.has_purged_during_comparison())
+    }
+
+    /// Tells the ledger that the comparison has succeeded; see [`Ledger::finish_comparison`].
+    pub(crate) fn finish_comparison(&self, started: &StartedComparison, differing: LeafSet, newest: &Fences) {
+        let mut rows = self.cells.lock(started.epoch.partition);
+        if let Some(ledger) = rows.trees.ledgers.get_mut(&started.epoch) {
+            ledger.finish_comparison::<NodeRules>(started.started_ms, self.ledger_ms(), differing, newest);
+        }
+    }
+
+    /// The clock that measures staleness. Writes continue elsewhere while this machine is suspended.
+    fn ledger_ms(&self) -> u64 {
+        u64::try_from(self.env.clock.monotonic_with_suspend().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+fn is_row_confirmed(ledger: &Ledger, key: &[u8], cell: &Cell<Row>) -> bool {
+    match &cell.accepted {
+        Some(row) => ledger.is_confirmed::<Row, NodeRules>(key, row),
+        None => ledger.is_absence_confirmed(key),
+    }
+}

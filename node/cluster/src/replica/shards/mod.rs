@@ -1,0 +1,141 @@
+//! The replica's side of [range shards](trellis_spec::shard): stores fences, and applies their rules to requests.
+
+mod moves;
+mod removal;
+pub mod sizes;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::register::{Accepted, Content, Fetch};
+use trellis_spec::row::{Address, Row};
+use trellis_spec::shard::{Fence, Header, ShardId, is_frozen_version, position, shard_of_row};
+use trellis_spec::stamp::Stamp;
+use trellis_storage::{Position, Versioned};
+
+use super::Replica;
+use super::fencing::{Refused, RequestContext};
+use super::versions::GATE_OP;
+use crate::changes::Signal;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::wire::SINCE_SHARDS;
+
+/// What a replica keeps in memory about its shards.
+#[derive(Default)]
+pub struct ShardState {
+    /// Signals that a fence was stored.
+    pub fences: Signal,
+    /// Signals that an operator has started a move.
+    pub(crate) requested_moves: Signal,
+    /// The version of each fence whose departed rows have been removed since the process started.
+    clean: Mutex<BTreeMap<(PartitionEpoch, ShardId), u64>>,
+}
+
+impl RequestContext {
+    /// The version of the fence that the request carries for a shard.
+    fn fence_version(&self, shard: ShardId) -> u64 {
+        let carried = self.fence.filter(|(carried, _)| *carried == shard);
+        carried.map_or(0, |(_, version)| version)
+    }
+
+    /// Whether the request carries a [frozen](Fence::is_frozen) fence.
+    pub(super) fn is_frozen(&self) -> bool {
+        self.fence.is_some_and(|(_, version)| is_frozen_version(version))
+    }
+}
+
+impl Replica {
+    /// Makes everything in a request's header durable, and returns the context in which to serve the request.
+    pub(super) async fn enter_shard(&self, mut at: RequestContext, header: &Header) -> Result<RequestContext, Refused> {
+        let Header { fence, floor, gate } = header;
+        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        if gate.gate.is_versioned() {
+            self.adopt_gate(at, &Address::gate(fence.shard, 0).key, *gate).await?;
+        }
+        if *floor > Stamp::ZERO && self.cells.floor(epoch)?.value < Some(*floor) {
+            self.raise_floor(at, *floor).await?;
+        }
+        let mut stored = self.stored_fence(epoch, fence.shard)?;
+        if fence.replaces::<NodeRules>(stored.value.as_ref()) {
+            self.copy(at, &Fence::key(fence.shard), &row_of(fence)).await?;
+            stored = self.stored_fence(epoch, fence.shard)?;
+        }
+        self.durable(stored.written_at).await?;
+        at.fence = Some((fence.shard, fence.version));
+        Ok(at)
+    }
+
+    /// The local fence of a shard. It may be out of date, or missing.
+    pub fn fence(&self, epoch: PartitionEpoch, shard: ShardId) -> Result<Option<Fence>, CellsError> {
+        Ok(self.stored_fence(epoch, shard)?.value)
+    }
+
+    /// All local fences of a partition, except corrupt ones.
+    pub fn fences(&self, epoch: PartitionEpoch) -> Result<Vec<Fence>, CellsError> {
+        if self.rows_format() < SINCE_SHARDS {
+            return Ok(Vec::new());
+        }
+        let rows = self.cells.keys(epoch, b"f", b"g", usize::MAX)?;
+        let shards = rows.iter().filter_map(|row| Fence::shard_of(row));
+        Ok(shards.filter_map(|shard| self.fence(epoch, shard).ok()?).collect())
+    }
+
+    fn stored_fence(&self, epoch: PartitionEpoch, shard: ShardId) -> Result<Versioned<Option<Fence>>, CellsError> {
+        // The format is raised before the first fence is stored, so a node without shards needs no lookup.
+        if self.rows_format() < SINCE_SHARDS {
+            let (value, written_at) = (None, Position::default());
+            return Ok(Versioned { value, written_at });
+        }
+        let Versioned { value, written_at } = self.cells.load(epoch, &Fence::key(shard), Fetch::Head)?;
+        let value = match value.accepted.map(|held| held.content) {
+            Some(Content::Value(Row::Fence(fence))) => Some(fence),
+            Some(Content::Value(_) | Content::Tombstone) | None => None,
+        };
+        Ok(Versioned { value, written_at })
+    }
+
+    /// Rejects a request under an older shard map. The caller holds the partition's lock, or has already read its rows.
+    pub(super) fn check_fence(&self, at: RequestContext, epoch: PartitionEpoch, shard: ShardId) -> Result<(), Refused> {
+        match self.fence(epoch, shard)? {
+            Some(fence) if fence.rejects::<NodeRules>(at.fence_version(shard)) => Err(Refused::Resharded(fence.into())),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The same for any row.
+    pub(super) fn check_row_fence(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<(), Refused> {
+        shard_of_row(row).map_or(Ok(()), |shard| self.check_fence(at, epoch, shard))
+    }
+
+    /// Whether the row's shard allows its tombstone to be reported or purged.
+    pub(super) fn allows_purge(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, Refused> {
+        let fence = self.fence_of_row(epoch, row)?;
+        Ok(fence.is_none_or(|fence| fence.allows_purge::<NodeRules>(at.fence_version(fence.shard), &position(row))))
+    }
+
+    /// Whether a row may be copied here. A repair must not restore a row that has departed, and a mover is fenced like a client.
+    pub(super) fn admits_copy(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, Refused> {
+        if at.fence.is_some() {
+            self.check_row_fence(at, epoch, row)?;
+        }
+        let departed = self.fence_of_row(epoch, row)?;
+        let departed = departed.and_then(|fence| fence.departed::<NodeRules>());
+        Ok(departed.is_none_or(|keys| !keys.contains(&position(row))))
+    }
+
+    /// The local fence of the shard that a stored row belongs to.
+    pub(crate) fn fence_of_row(&self, epoch: PartitionEpoch, row: &[u8]) -> Result<Option<Fence>, CellsError> {
+        shard_of_row(row).map_or(Ok(None), |shard| self.fence(epoch, shard))
+    }
+}
+
+/// The row that stores a fence. It is identical on all replicas, so that their digests agree.
+pub(crate) fn row_of(fence: &Fence) -> Accepted<Row> {
+    Accepted {
+        ballot: fence.ballot(),
+        op: GATE_OP,
+        base: None,
+        content: Content::Value(Row::Fence(fence.clone())),
+    }
+}

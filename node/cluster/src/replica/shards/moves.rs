@@ -1,0 +1,129 @@
+//! Serves the requests of a node that plans or drives a move.
+
+use tokio::task::yield_now;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::layout::Pulled;
+use trellis_spec::peer::Answer;
+use trellis_spec::register::{Accepted, Fetch};
+use trellis_spec::row::{Row, RowKey};
+use trellis_spec::shard::{CopyResult, Request, Response, accepts_copies};
+use trellis_storage::Position;
+
+use crate::common::keyspace::PartitionEpoch;
+use crate::replica::Replica;
+use crate::replica::cells::Range;
+use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::pull::RowCopied;
+use crate::wire::encode;
+
+/// A response to `Fetch` ends before it exceeds this size, unless it has only one row.
+const FETCHED_MAX_BYTES: usize = 768 << 10;
+/// Other tasks run after this many rows have been copied.
+const COPIES_PER_YIELD: usize = 32;
+
+impl Replica {
+    pub(in crate::replica) async fn serve_move(&self, at: RequestContext, request: Request) -> Result<Answer, Refused> {
+        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let response = match (request, at.fence) {
+            (Request::Floor, Some((shard, _))) => {
+                self.check_fence(at, epoch, shard)?;
+                let floor = self.cells.floor(epoch)?;
+                self.durable(floor.written_at).await?;
+                self.copies_durable().await?;
+                Response::Floor(floor.value.unwrap_or_default())
+            }
+            (Request::Pull { from, to }, Some(_)) => Response::Pulled(self.pull_range(at, epoch, &from, &to).await?),
+            // The mover retries when enough new owners are synced.
+            (Request::Copy(_), _) if !at.is_frozen() && !self.accepts_copies(epoch) => return Ok(Answer::Failed),
+            (Request::Copy(rows), Some(_)) => Response::Copied(self.copy_rows(at, &rows).await?),
+            (Request::IsClean, Some((shard, _))) => {
+                let fence = self.fence(epoch, shard)?;
+                Response::IsClean(fence.is_some_and(|fence| self.is_clean(epoch, &fence)))
+            }
+            (Request::Floor | Request::Pull { .. } | Request::Copy(_) | Request::IsClean, None) => {
+                return Ok(Answer::Failed);
+            }
+            (Request::Fetch(keys), _) => Response::Rows(self.fetch_whole(epoch, &keys).await?),
+            (Request::Size(shard), _) => Response::Size(self.table_sizes(at, shard).await?.values().sum()),
+            (
+                Request::Cut {
+                    shard,
+                    keys,
+                    upper_permille,
+                },
+                _,
+            ) => Response::Cut(self.find_cut(at, shard, &keys, upper_permille).await?),
+            (Request::Wake, _) => {
+                self.shards.requested_moves.changed();
+                Response::Awake
+            }
+        };
+        Ok(Answer::Move(response))
+    }
+
+    fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {
+        let known = self.layouts.now();
+        accepts_copies::<NodeRules>(epoch.entered, known.synced(epoch.partition, known.peer.me))
+    }
+
+    /// The request's fence was stored under the partition's lock, so the page shows every change under an older one.
+    async fn pull_range(
+        &self,
+        at: RequestContext,
+        epoch: PartitionEpoch,
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<Pulled<RowKey, Row>, Refused> {
+        let (limit, max_bytes) = (self.limits.scan_max_rows, self.limits.scan_max_bytes);
+        let range = self.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
+        let floor = self.cells.floor(epoch)?;
+        // Under a newer view or fence, the rows may have been removed during the scan.
+        self.enter(at)?;
+        self.check_row_fence(at, epoch, from)?;
+        self.durable(range.written_at.max(floor.written_at)).await?;
+        let (Range { cells: rows, bound }, floor) = (range.value, floor.value.unwrap_or_default());
+        Ok(Pulled { rows, bound, floor })
+    }
+
+    async fn copy_rows(
+        &self,
+        at: RequestContext,
+        rows: &[(RowKey, Accepted<Row>)],
+    ) -> Result<Vec<CopyResult>, Refused> {
+        let mut results = Vec::with_capacity(rows.len());
+        for some in rows.chunks(COPIES_PER_YIELD) {
+            for (key, held) in some {
+                results.push(match self.copy(at, key, held).await? {
+                    RowCopied::Held | RowCopied::Taken => CopyResult::Stored,
+                    RowCopied::NeedsBody => CopyResult::NeedsBody,
+                    RowCopied::Promised(_) => CopyResult::Promised,
+                });
+            }
+            yield_now().await;
+        }
+        self.copies_durable().await?;
+        Ok(results)
+    }
+
+    /// A corrupt row is returned as missing, and the caller tries another replica.
+    async fn fetch_whole(&self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<Vec<Option<Accepted<Row>>>, Refused> {
+        let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
+        for key in keys {
+            let held = match self.cells.load(epoch, key, Fetch::Full) {
+                Err(error) if error.is_corrupt() => None,
+                loaded => {
+                    let loaded = loaded?;
+                    written_at = loaded.written_at.max(written_at);
+                    loaded.value.accepted
+                }
+            };
+            bytes += encode(&held).len();
+            if bytes > FETCHED_MAX_BYTES && !rows.is_empty() {
+                break;
+            }
+            rows.push(held);
+        }
+        self.durable(written_at).await?;
+        Ok(rows)
+    }
+}

@@ -1,0 +1,60 @@
+//! Removes the rows that have [departed](Fence::departed) from a shard.
+
+use std::sync::PoisonError;
+
+use trellis_env::Boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::table::DISAGREEMENTS;
+use trellis_spec::shard::{Fence, TABLES, row_range};
+use trellis_storage::{Change, Room};
+
+use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::replica::Replica;
+
+/// The number of rows that are removed in one batch, under the partition's lock.
+const BATCH_ROWS: usize = 128;
+
+impl Replica {
+    /// Whether no departed row is left. None can appear later, because the fence keeps them out.
+    pub fn is_clean(&self, epoch: PartitionEpoch, fence: &Fence) -> bool {
+        let clean = self.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        fence.departed::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
+    }
+
+    /// Removes all departed rows of a locally stored fence, and awaits `pause` after each batch.
+    pub(crate) async fn remove_departed<'a>(
+        &self,
+        epoch: PartitionEpoch,
+        fence: &Fence,
+        pause: impl Fn() -> Boxed<'a, ()>,
+    ) -> Result<(), CellsError> {
+        let Some(departed) = fence.departed::<NodeRules>() else {
+            return Ok(());
+        };
+        for table in TABLES {
+            let (mut from, to) = row_range(table, fence.shard, &departed);
+            loop {
+                self.cells.ready().await?;
+                let keys = self.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
+                let Some(last) = keys.last() else { break };
+                from.clone_from(last);
+                self.cells.lock(epoch.partition).remove(epoch, &keys)?;
+                pause().await;
+            }
+        }
+        let marks = physical(DISAGREEMENTS, epoch, &fence.shard.0);
+        let from = [&marks[..], &departed.from].concat();
+        loop {
+            let keys = self.cells.rows.keys(&from, &end_of(&marks), BATCH_ROWS)?.value;
+            if keys.is_empty() {
+                break;
+            }
+            let batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
+            self.cells.rows.apply_within(batch, Room::Upkeep)?;
+            pause().await;
+        }
+        let mut clean = self.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        clean.insert((epoch, fence.shard), fence.version);
+        Ok(())
+    }
+}

@@ -1,0 +1,329 @@
+//! What pages of listings are made of: heads of rows, or only what a client is shown of objects.
+//!
+//! Most of what an object's row says is not shown in a listing. Where the rows of a page are objects, each is read only as
+//! far as a listing shows it, without a copy of the rest, and only that travels between nodes.
+
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use trellis_s3api::checksum::{Algorithm, ChecksumKind};
+use trellis_spec::listing::Scanned;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::register::{Accepted, Cell, Content};
+use trellis_spec::row::{Object, Placement, Row, RowKey, Summary, VersionId};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::trace::Shape;
+use trellis_spec::version::{self, Body, State};
+
+use crate::wire::{DecodeError, decode, decode_in_place};
+
+const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
+const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
+const STORAGE_CLASS: &str = "x-amz-storage-class";
+
+/// Checksums cover one of these.
+const KINDS: [ChecksumKind; 2] = [ChecksumKind::FullObject, ChecksumKind::Composite];
+
+/// What a page can be made of.
+pub trait Listable: Shape {
+    /// How many rows a page may have beside those that count.
+    const UNCOUNTED_MAX_ROWS: usize;
+    /// Whether it is one of the rows that a page was asked for.
+    fn counts(cell: &Cell<Self>) -> bool;
+    /// How much it takes in a message, about.
+    fn bytes(cell: &Cell<Self>, stored: &[u8]) -> usize;
+    /// A row as it is stored.
+    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError>;
+    /// Nothing for a row that is no such thing.
+    fn of(row: Row) -> Option<Self>;
+    /// The question for a page, to a node that knows of summaries or does not.
+    fn call(span: &Span, knows_summaries: bool) -> Call;
+    /// A page as it is sent.
+    fn answer(page: Scanned<RowKey, Self>) -> Answer;
+    /// The page in an answer, if there is one.
+    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>>;
+}
+
+impl Listable for Row {
+    const UNCOUNTED_MAX_ROWS: usize = 0;
+
+    fn counts(_: &Cell<Self>) -> bool {
+        true
+    }
+
+    fn bytes(_: &Cell<Self>, stored: &[u8]) -> usize {
+        stored.len()
+    }
+
+    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
+        decode(stored)
+    }
+
+    fn of(row: Row) -> Option<Self> {
+        Some(row)
+    }
+
+    fn call(span: &Span, _: bool) -> Call {
+        let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
+        let limit = span.limit_of_one();
+        Call::Scan { from, to, limit, gate }
+    }
+
+    fn answer(page: Scanned<RowKey, Self>) -> Answer {
+        Answer::Scanned(page)
+    }
+
+    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>> {
+        let Answer::Scanned(page) = answer else { return None };
+        Some(page)
+    }
+}
+
+impl Listable for Summary {
+    /// Where much was deleted, each page passes over so many rows.
+    const UNCOUNTED_MAX_ROWS: usize = 16 << 10;
+
+    fn counts(cell: &Cell<Self>) -> bool {
+        live(cell).is_some()
+    }
+
+    fn bytes(cell: &Cell<Self>, _: &[u8]) -> usize {
+        /// Stamps and the identity of the operation.
+        const HELD_BYTES: usize = 40;
+        live(cell).map_or(HELD_BYTES, |summary| 2 * HELD_BYTES + summary.etag.len())
+    }
+
+    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
+        let Cell { promised, accepted } = read_object::<Headers<'_>>(stored)?;
+        let summary = |object: StoredObject<'_, Headers<'_>>| {
+            Some(object.headers.summary(object.modified_ms, object.size, object.etag))
+        };
+        let accepted = accepted.and_then(|held| replaced(held, summary));
+        Ok(Cell { promised, accepted })
+    }
+
+    fn of(row: Row) -> Option<Self> {
+        row.object().map(summarize)
+    }
+
+    fn call(span: &Span, knows_summaries: bool) -> Call {
+        if !knows_summaries {
+            return Row::call(span, knows_summaries);
+        }
+        let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
+        let limit = span.limit_of_one();
+        Call::Summarize { from, to, limit, gate }
+    }
+
+    fn answer(page: Scanned<RowKey, Self>) -> Answer {
+        Answer::Summaries(page)
+    }
+
+    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>> {
+        if let Answer::Summaries(page) = answer {
+            return Some(page);
+        }
+        // An older node sends the heads of the rows.
+        let Scanned { rows, bound, gate } = Row::page(answer)?;
+        let rows = rows
+            .into_iter()
+            .map(|(key, held)| Some((key, replaced(held, Summary::of)?)));
+        let rows = rows.collect::<Option<_>>()?;
+        Some(Scanned { rows, bound, gate })
+    }
+}
+
+/// Decodes an object's row without its body, and its headers as `H`. A delete marker is returned as a tombstone.
+pub(super) fn read_object<'a, H: Deserialize<'a>>(stored: &'a [u8]) -> Result<Cell<StoredObject<'a, H>>, DecodeError> {
+    let Cell { promised, accepted } = decode_in_place::<Cell<StoredRow<'a, H>>>(stored)?;
+    let object = |mut held: Accepted<StoredRow<'a, H>>| {
+        if let Content::Value(StoredRow::Version(version)) = &held.content
+            && matches!(version.body, Body::DeleteMarker)
+        {
+            held.content = Content::Tombstone;
+        }
+        replaced(held, StoredRow::object).ok_or(DecodeError::NoObject)
+    };
+    let accepted = accepted.map(object).transpose()?;
+    Ok(Cell { promised, accepted })
+}
+
+/// The fields of an object that listings return.
+pub(crate) fn summarize(object: &Object) -> Summary {
+    let mut headers = Headers::default();
+    for (name, value) in &object.headers {
+        headers.note(name, value);
+    }
+    headers.summary(object.modified_ms, object.size, &object.etag)
+}
+
+fn live(cell: &Cell<Summary>) -> Option<&Summary> {
+    cell.accepted.as_ref()?.content.live()
+}
+
+/// The same with another value in the place of its own; nothing if there is none for it.
+pub fn replaced<V, W>(held: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
+    let content = match held.content {
+        Content::Value(value) => Content::Value(replace(value)?),
+        Content::Tombstone => Content::Tombstone,
+    };
+    Some(Accepted {
+        ballot: held.ballot,
+        op: held.op,
+        base: held.base,
+        content,
+    })
+}
+
+/// The algorithm and the kind of a checksum by the numbers that a summary has.
+pub fn checksum_of(summary: &Summary) -> Option<(Algorithm, ChecksumKind)> {
+    let (algorithm, kind) = summary.checksum?;
+    Some((
+        *Algorithm::ALL.get(usize::from(algorithm))?,
+        *KINDS.get(usize::from(kind))?,
+    ))
+}
+
+/// A stored [`Row`] up to what a listing shows of it. The reader stops there, so what follows in an object's row need not
+/// be said here.
+#[derive(Deserialize)]
+enum StoredRow<'a, H> {
+    #[serde(borrow)]
+    Object(StoredObject<'a, H>),
+    Upload,
+    Part,
+    Manifest,
+    Gate,
+    Bucket,
+    Name,
+    AccessKey,
+    Page,
+    #[serde(borrow)]
+    Extended(StoredBase<'a, H>),
+    Entry,
+    Annotation,
+    #[serde(borrow)]
+    Version(StoredVersion<'a, H>),
+}
+
+/// The same of a [`trellis_spec::version::Version`].
+#[derive(Deserialize)]
+struct StoredVersion<'a, H> {
+    _id: version::VersionId,
+    _stamp: Stamp,
+    _state: State,
+    #[serde(borrow)]
+    body: Body<StoredObject<'a, H>>,
+}
+
+/// The same of a [`trellis_spec::row::Base`].
+#[derive(Deserialize)]
+enum StoredBase<'a, H> {
+    #[serde(borrow)]
+    Object(StoredObject<'a, H>),
+}
+
+/// The same of an [`trellis_spec::row::Object`].
+#[derive(Deserialize)]
+pub(super) struct StoredObject<'a, H> {
+    _version: VersionId,
+    pub(super) modified_ms: u64,
+    pub(super) size: u64,
+    pub(super) etag: &'a str,
+    pub(super) headers: H,
+}
+
+/// The headers that a listing shows.
+#[derive(Default)]
+struct Headers<'a> {
+    algorithm: Option<u8>,
+    kind: u8,
+    storage_class: Option<&'a str>,
+}
+
+impl<'a, H> StoredRow<'a, H> {
+    fn object(self) -> Option<StoredObject<'a, H>> {
+        let (StoredRow::Object(object)
+        | StoredRow::Extended(StoredBase::Object(object))
+        | StoredRow::Version(StoredVersion {
+            body: Body::Object(object),
+            ..
+        })) = self
+        else {
+            return None;
+        };
+        Some(object)
+    }
+}
+
+impl<'a> Headers<'a> {
+    fn note(&mut self, name: &str, value: &'a str) {
+        if name == STORAGE_CLASS {
+            self.storage_class = Some(value);
+        } else if name == CHECKSUM_TYPE {
+            let kind = KINDS.iter().zip(0..).find(|(kind, _)| kind.name() == value);
+            self.kind = kind.map_or(0, |(_, number)| number);
+        } else if name.starts_with(CHECKSUM_PREFIX) {
+            let algorithm = Algorithm::ALL.iter().zip(0..).find(|(known, _)| known.header() == name);
+            let algorithm = algorithm.map(|(_, number)| number);
+            self.algorithm = self.algorithm.into_iter().chain(algorithm).min();
+        }
+    }
+
+    fn summary(&self, modified_ms: u64, size: u64, etag: &str) -> Summary {
+        Summary {
+            modified_ms,
+            size,
+            etag: etag.to_owned(),
+            checksum: self.algorithm.map(|algorithm| (algorithm, self.kind)),
+            storage_class: self.storage_class.map(str::to_owned),
+        }
+    }
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for Headers<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(HeadersVisitor)
+    }
+}
+
+struct HeadersVisitor;
+
+impl<'de> Visitor<'de> for HeadersVisitor {
+    type Value = Headers<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("headers")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers<'de>, A::Error> {
+        let mut headers = Headers::default();
+        while let Some((name, value)) = map.next_entry::<&str, &str>()? {
+            headers.note(name, value);
+        }
+        Ok(headers)
+    }
+}
+
+/// A range of rows to read.
+#[derive(Clone)]
+pub struct Span {
+    /// Where the rows live.
+    pub placement: Placement,
+    /// The first key, inclusive.
+    pub from: RowKey,
+    /// The end, exclusive.
+    pub to: RowKey,
+    /// At most so many rows.
+    pub limit: usize,
+    /// The gate of the rows.
+    pub gate: Option<RowKey>,
+}
+
+impl Span {
+    /// At most so many rows are asked of one replica.
+    pub(crate) fn limit_of_one(&self) -> u32 {
+        u32::try_from(self.limit).unwrap_or(u32::MAX)
+    }
+}

@@ -1,0 +1,139 @@
+//! Corrupt rows of a versioned key that no other replica can repair ([`trellis_spec::register::corrupt`]).
+
+use trellis_env::seeded::NodeRules;
+use trellis_env::tags::table::{DISAGREEMENTS, INLINE_BODIES};
+use trellis_spec::derived;
+use trellis_spec::gate::Gate;
+use trellis_spec::peer::rejection;
+use trellis_spec::register::corrupt::{discards_version, substitute};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Request, Served};
+use trellis_spec::row::{Blob, BlockName, Object, Row, RowKey, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Response, RowId, VersionId};
+use trellis_storage::{Position, Room, Versioned};
+
+use super::VersionRequest;
+use super::convert::{map_cell, row_of, version_of};
+use super::loaded::mark_of;
+use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
+use crate::replica::Replica;
+use crate::replica::writer::{Mark, RowChange, Writer};
+
+/// The other row that can hold the same inline body as this one, whose head is `held`.
+pub(in crate::replica) fn row_with_copy(row: &[u8], held: &Row) -> Option<RowKey> {
+    // The shard does not affect the keys of rows.
+    let (key, row) = VersionedKey::of_row(row, 0)?;
+    let other = match row {
+        RowId::Current => RowId::Version(version_of(held.clone())?.id),
+        RowId::Version(_) => RowId::Current,
+    };
+    Some(key.row(other).key)
+}
+
+fn cell_under(ballot: Stamp, content: Content<Row>) -> Cell<Row> {
+    Cell {
+        promised: ballot,
+        accepted: Some(Accepted {
+            ballot,
+            op: OpId::default(),
+            base: None,
+            content,
+        }),
+    }
+}
+
+impl Replica {
+    /// Serves a request that discards a version whose metadata is lost. Returns `None` for all other requests and rows.
+    pub(super) fn discard_version(
+        &self,
+        writer: &mut Writer<'_>,
+        epoch: PartitionEpoch,
+        (key, id): (&VersionedKey, VersionId),
+        gate: Gate,
+        request: &VersionRequest,
+    ) -> Result<Option<Versioned<Response<Object>>>, CellsError> {
+        if !matches!(request, Request::Write(_)) {
+            return Ok(None);
+        }
+        let row = key.version(id).key;
+        let (is_lost, is_sole) = (self.has_lost_head(epoch, &row), self.is_sole_replica(epoch.partition));
+        if !discards_version::<_, NodeRules>(request, is_lost, is_sole) {
+            return Ok(None);
+        }
+        let cell = substitute::<_, NodeRules>(writer.ceiling_of(epoch, &row, self.env.clock.wall_us())?);
+        let rejected = rejection::<_, NodeRules>((&cell, Stamp::ZERO), gate, self.now_us(), self.skew_us(), request);
+        let Served { reply, changed } = match rejected {
+            Some(reply) => Served { reply, changed: None },
+            None => cell.serve::<NodeRules>(Stamp::ZERO, request),
+        };
+        let written_at = match changed.and_then(|cell| map_cell(cell, |version| Some(row_of(version)))) {
+            Some(tombstone) => self.replace_lost_head(writer, epoch, key, &row, tombstone)?,
+            None => Position::default(),
+        };
+        let value = self.rejected(RowId::Version(id), reply);
+        Ok(Some(Versioned { value, written_at }))
+    }
+
+    /// Replaces a version whose metadata is lost with its copy in the current row, if that is up to date. Only the sole replica may
+    /// do this, because `ballot` would outvote changes that this replica has missed.
+    pub fn restore_version(&self, epoch: PartitionEpoch, row: &[u8], ballot: Stamp) -> Result<(), CellsError> {
+        let Some((key, RowId::Version(id))) = VersionedKey::of_row(row, 0) else {
+            return Ok(());
+        };
+        let (mut writer, current) = (self.cells.lock(epoch.partition), key.row(RowId::Current).key);
+        if !self.has_lost_head(epoch, row) || self.has_lost_head(epoch, &current) {
+            return Ok(());
+        }
+        let mark = self.cells.rows.get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
+        let agreed = mark.is_ok_and(|mark| mark.value.is_none());
+        let held = self.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
+        let copy = held.as_ref().and_then(|held| version_of(held.content.live()?.clone()));
+        let Some(version) = copy.and_then(|copy| derived::version::<_, NodeRules>(id, copy, agreed)) else {
+            return Ok(());
+        };
+        let mut restored = row_of(version);
+        for source in [row, &current[..]] {
+            let body = self.cells.rows.get(&physical(INLINE_BODIES, epoch, source));
+            let body = body.ok().and_then(|body| body.value);
+            if let Some(body) = body.filter(|body| restored.body_digest() == Some(BlockName::of(body))) {
+                restored.attach(Blob::from(&body[..]));
+            }
+        }
+        let after = cell_under(ballot, Content::Value(restored));
+        self.replace_lost_head(&mut writer, epoch, &key, row, after).map(drop)
+    }
+
+    /// Replaces a corrupt current row with a tombstone above the ceiling. It disagrees with the key's versions, so the next
+    /// reader copies the newest of them. Only the sole replica may do this, because others would outvote the tombstone.
+    pub(crate) fn reset_current_row(&self, epoch: PartitionEpoch, row: &[u8], ballot: Stamp) -> Result<(), CellsError> {
+        let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
+            return Ok(());
+        };
+        let mut writer = self.cells.lock(epoch.partition);
+        if self.has_lost_head(epoch, row) {
+            let tombstone = cell_under(ballot, Content::Tombstone);
+            self.replace_lost_head(&mut writer, epoch, &key, row, tombstone)?;
+        }
+        Ok(())
+    }
+
+    fn replace_lost_head(
+        &self,
+        writer: &mut Writer<'_>,
+        epoch: PartitionEpoch,
+        key: &VersionedKey,
+        row: &[u8],
+        after: Cell<Row>,
+    ) -> Result<Position, CellsError> {
+        let change = RowChange::new(row, Cell::default(), after);
+        let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), Room::Upkeep)?;
+        writer.replaced_corrupt(epoch, row)?;
+        self.repairs.doubt(&[epoch.partition]);
+        Ok(position)
+    }
+
+    pub(in crate::replica) fn has_lost_head(&self, epoch: PartitionEpoch, row: &[u8]) -> bool {
+        let head = self.cells.load(epoch, row, Fetch::Head);
+        head.is_err_and(|error| error.is_corrupt())
+    }
+}

@@ -1,0 +1,224 @@
+//! Sends the requests that plan and drive a move to the replicas of a shard.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{StreamExt, TryStreamExt};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::shard::{Cut, Fence, Header, Request, Response, ShardId, ShardMap};
+use trellis_spec::stamp::Stamp;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::routing::place::{Place, Spread};
+use crate::coordinator::rows::operations::ClusterError;
+
+/// The search for a cut reads the metadata of a whole shard.
+const CUT_TIMEOUT: Duration = Duration::from_secs(900);
+/// The number of shards whose sizes are requested concurrently.
+const CONCURRENT_SIZES: usize = 16;
+
+/// Requests to the shards of one bucket, under one version of its map.
+#[derive(Clone, Copy)]
+pub struct ShardClient<'a> {
+    pub(super) coordinator: &'a Coordinator,
+    pub(super) map: &'a ShardMap,
+    /// Fences that requests carry instead of those of the map.
+    fences: &'a [Fence],
+    /// The newest forced layout when the client was created. A later one may have rolled back the map.
+    forced: LayoutVersion,
+}
+
+/// The responses of at least a quorum, all under one view.
+pub(super) struct Responses {
+    pub(super) sets: ReplicaSets,
+    pub(super) by_node: Told<Response>,
+}
+
+impl<'a> ShardClient<'a> {
+    pub fn new(coordinator: &'a Coordinator, map: &'a ShardMap) -> Self {
+        let (fences, forced) = (&[], coordinator.recovery.now().forced);
+        ShardClient {
+            coordinator,
+            map,
+            fences,
+            forced,
+        }
+    }
+
+    /// A client that addresses shards under their frozen fences, during a rebuild of the map.
+    pub(crate) fn with_fences(self, fences: &'a [Fence]) -> Self {
+        ShardClient { fences, ..self }
+    }
+
+    /// The same client, whose requests carry the watermark and the gate of another map.
+    pub(super) fn with_map(self, map: &'a ShardMap) -> Self {
+        ShardClient { map, ..self }
+    }
+
+    /// Stores a shard's fence on a quorum, and returns the highest purge watermark of those replicas.
+    pub async fn fence(self, shard: ShardId) -> Result<Stamp, ClusterError> {
+        let mut highest = Stamp::ZERO;
+        for response in self.send_fenced(shard, Request::Floor).await?.by_node.into_values() {
+            let Response::Floor(floor) = response else {
+                return Err(ClusterError::Unreached);
+            };
+            highest = highest.max(floor);
+        }
+        Ok(highest)
+    }
+
+    /// Whether a quorum has removed the rows that have departed from a shard.
+    pub async fn is_clean(self, shard: ShardId) -> Result<bool, ClusterError> {
+        let Responses { sets, by_node } = self.send_fenced(shard, Request::IsClean).await?;
+        Ok(is_quorum(&sets, |node| {
+            by_node.get(&node) == Some(&Response::IsClean(true))
+        }))
+    }
+
+    /// The size of a shard's rows. It is the median, because a replica may lack rows or still have departed ones.
+    pub async fn size(self, shard: ShardId) -> Result<u64, ClusterError> {
+        let mut sizes = Vec::new();
+        for response in self
+            .send(shard, None, Request::Size(shard))
+            .await?
+            .by_node
+            .into_values()
+        {
+            if let Response::Size(size) = response {
+                sizes.push(size);
+            }
+        }
+        sizes.sort_unstable();
+        let median = sizes.get(sizes.len().saturating_sub(1) / 2);
+        median.copied().ok_or(ClusterError::Unreached)
+    }
+
+    /// The sizes of all shards, in key order.
+    #[boxed]
+    pub async fn sizes(&self) -> Result<Vec<u64>, ClusterError> {
+        let sizes: Vec<_> = self.map.shards().iter().map(|shard| self.size(shard.id)).collect();
+        stream::iter(sizes).buffered(CONCURRENT_SIZES).try_collect().await
+    }
+
+    /// Asks one replica where to split the shard at `index`. Returns `None` if the shard has fewer than two keys.
+    #[boxed]
+    pub async fn cut(&self, index: usize, upper_permille: u16) -> Result<Option<Cut>, ClusterError> {
+        let (coordinator, shard) = (self.coordinator, self.map.shards()[index].id);
+        // A replica that has just responded is unlikely to use up the long timeout.
+        let responsive = self.send(shard, None, Request::Size(shard)).await?.by_node;
+        let mut replicas: Vec<_> = responsive.into_iter().collect();
+        replicas.sort_by(|(_, one), (_, other)| other.cmp(one));
+        let place = coordinator.place_shard(shard, Spread::Majorities);
+        for (node, _) in replicas {
+            let request = Request::Cut {
+                shard,
+                keys: self.map.span(index),
+                upper_permille,
+            };
+            let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
+            let answer = tokio::select! {
+                biased;
+                answered = coordinator.env.timeout(CUT_TIMEOUT, call) => answered.ok(),
+                () = self.until_absent(node) => None,
+            };
+            if let Some((Answer::Move(Response::Cut(cut)), _)) = answer {
+                return Ok(cut);
+            }
+        }
+        Err(ClusterError::Unreached)
+    }
+
+    async fn until_absent(self, node: NodeId) {
+        let (coordinator, contact) = (self.coordinator, &self.coordinator.replica.repairs().contact);
+        let interval = Duration::from_millis(coordinator.limits.request_deadline_ms);
+        loop {
+            coordinator.env.clock.sleep(interval).await;
+            if !contact.away(|away| away == node).is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Makes the nodes that are responsible for the bucket take up its move now, rather than in their next round.
+    pub async fn wake(self) -> Result<(), ClusterError> {
+        // They find the bucket by this fence.
+        self.send_fenced(self.map.bucket(), Request::Wake).await.map(drop)
+    }
+
+    pub(super) async fn send_fenced(self, shard: ShardId, request: Request) -> Result<Responses, ClusterError> {
+        let mut header = self.map.header::<NodeRules>(shard);
+        if let Some(fence) = self.fences.iter().find(|fence| fence.shard == shard) {
+            header.fence = fence.clone();
+        }
+        self.send(shard, Some(header), request).await
+    }
+
+    /// Sends a request to all replicas of a shard, and repeats it if the view changes.
+    #[boxed]
+    async fn send(&self, shard: ShardId, header: Option<Header>, request: Request) -> Result<Responses, ClusterError> {
+        let coordinator = self.coordinator;
+        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
+        loop {
+            let mut place = coordinator.place_shard(shard, Spread::Majorities);
+            if !coordinator.recovery.now().trusts_cache::<NodeRules>(self.forced) {
+                return Err(ClusterError::Unreached);
+            }
+            if let Some(header) = &header {
+                place = place.with_header(header.clone());
+            }
+            let by_node = coordinator.env.timeout(timeout, self.send_at(&place, &request)).await;
+            match by_node.unwrap_or(Err(ClusterError::Unreached)) {
+                Ok(by_node) => {
+                    let sets = place.sets;
+                    return Ok(Responses { sets, by_node });
+                }
+                Err(_) if coordinator.moved(&place).is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn send_at(self, place: &Place, request: &Request) -> Result<Told<Response>, ClusterError> {
+        let (coordinator, members) = (self.coordinator, place.sets.members());
+        let mut calls = FuturesUnordered::new();
+        for &node in &members {
+            let answered = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
+            calls.push(async move { (node, answered.await.0) });
+        }
+        let (mut responses, mut failure) = (Told::new(), ClusterError::Unreached);
+        while !is_quorum(&place.sets, |node| responses.contains_key(&node)) {
+            let (node, answer) = calls.next().await.ok_or(failure)?;
+            if let Answer::Move(response) = answer {
+                responses.insert(node, response);
+            } else if answer == Answer::Full {
+                failure = ClusterError::Full;
+            } else if matches!(answer, Answer::Resharded { .. }) || coordinator.moved(place).is_some() {
+                return Err(ClusterError::Unreached);
+            }
+        }
+        // The other replicas get a moment too, or repairs would have to copy most rows to them.
+        let contact = &coordinator.replica.repairs().contact;
+        let absent = contact.away(|node| members.contains(&node) && !responses.contains_key(&node));
+        let mut timeout = coordinator.patience(place);
+        while calls.len() > absent.len() {
+            tokio::select! {
+                biased;
+                Some((node, answer)) = calls.next() => if let Answer::Move(response) = answer {
+                    responses.insert(node, response);
+                },
+                () = &mut timeout => break,
+            }
+        }
+        Ok(responses)
+    }
+}
+
+pub(super) fn is_quorum(sets: &ReplicaSets, counts: impl Fn(NodeId) -> bool) -> bool {
+    sets.verdict(|node| if counts(node) { Vote::Yes } else { Vote::Open }) == Verdict::Reached
+}

@@ -1,0 +1,300 @@
+//! Copies the rows of a moving range from its source to its destination, page by page.
+//!
+//! The source sends metadata only. The destination reports which inline bodies it lacks, so a pass over rows that have been
+//! copied before is cheap.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::layout::Pulled;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Accepted, SettleOutcome};
+use trellis_spec::row::{Row, RowKey};
+use trellis_spec::shard::{
+    CopyResult, KeySpan, Merge, Move, Request, Response, ShardId, Stage, TABLES, TransferPage, is_copied, position,
+    relocate, row_range, transfer_page,
+};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::usage::Usage;
+
+use super::client::{Responses, ShardClient};
+use crate::common::amount::Amount;
+use crate::coordinator::Contention;
+use crate::coordinator::routing::place::Spread;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::shards::sizes::row_size;
+use crate::replica::tallies::Tally;
+use crate::wire::encode;
+
+/// A message has rows of at most this total size, or a single row.
+const BATCH_MAX_BYTES: u64 = 512 << 10;
+/// The number of batches of inline bodies that are in flight.
+const CONCURRENT_BATCHES: usize = 4;
+/// The number of rows that are settled concurrently.
+const CONCURRENT_SETTLES: usize = 32;
+/// The number of attempts to copy a row of a frozen shard.
+const MERGE_ATTEMPTS: usize = 3;
+
+/// The pages that the replicas of the source returned.
+type Pages = BTreeMap<NodeId, Pulled<RowKey, Row>>;
+/// A row under its key in the source.
+type SourceRow = (RowKey, Accepted<Row>);
+/// A row that must be settled above a stamp.
+type Unsettled = (RowKey, Stamp);
+
+/// A pass over a range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pass {
+    /// Skips the rows that cannot be copied.
+    Precopy,
+    /// Settles them on the joint quorum.
+    Final,
+}
+
+/// The destination's response to one row.
+struct Offered {
+    row: SourceRow,
+    is_copied: bool,
+    /// Whether some replica, not necessarily a quorum, needs the inline body.
+    needs_body: bool,
+}
+
+impl ShardClient<'_> {
+    /// Transfers the range, and reports each page to `progress`. Returns the usage of the rows that were settled already.
+    #[boxed]
+    pub async fn transfer(
+        &self,
+        moving: &Move,
+        pass: Pass,
+        progress: &(dyn Fn(Amount) + Sync),
+    ) -> Result<Usage, ClusterError> {
+        let mut tally = Tally::default();
+        for table in TABLES {
+            let (mut from, to) = row_range(table, moving.source, &moving.keys);
+            loop {
+                let (mut page, pages) = self.pull(moving.source, from, to.clone()).await?;
+                let holders = self.coordinator.nearest_first(pages.into_keys().collect());
+                let mut amount = Amount::default();
+                for (key, held) in &page.copies {
+                    tally = tally.plus(Tally::of(key, Some(held)));
+                    (amount.rows, amount.bytes) = (amount.rows + 1, amount.bytes + row_size(key, Some(held)));
+                }
+                page.unsettled.extend(self.copy(moving, page.copies, &holders).await?);
+                if pass == Pass::Final {
+                    let settles = page.unsettled.into_iter().map(|row| self.settle(row));
+                    let settles = stream::iter(settles.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_SETTLES);
+                    settles.try_collect::<()>().await?;
+                }
+                progress(amount);
+                match page.bound {
+                    Some(bound) => from = bound,
+                    None => break,
+                }
+                self.coordinator.rest(1).await;
+            }
+        }
+        Ok(Usage {
+            objects: tally.objects,
+            bytes: tally.bytes,
+            uploads: tally.uploads,
+            is_exact: false,
+        })
+    }
+
+    /// The lowest of these keys for which any responding replica of a shard has a row.
+    #[boxed]
+    pub(crate) async fn lowest_key(&self, shard: ShardId, keys: &KeySpan) -> Result<Option<RowKey>, ClusterError> {
+        let mut found = Vec::new();
+        for table in TABLES {
+            let (from, to) = row_range(table, shard, keys);
+            if from < to {
+                let (_, pages) = self.pull(shard, from, to).await?;
+                found.extend(pages.values().filter_map(|page| Some(position(&page.rows.first()?.0))));
+            }
+        }
+        Ok(found.into_iter().min())
+    }
+
+    /// Copies the newest value that any replica reports for each row of a frozen range, unless the owner has a newer one. Such rows
+    /// cannot be settled, because no map routes requests to both shards.
+    #[boxed]
+    pub async fn merge(&self, merge: &Merge) -> Result<(), ClusterError> {
+        let moving = &Move {
+            source: merge.source.shard,
+            destination: merge.destination.shard,
+            keys: merge.keys.clone(),
+            stage: Stage::Copying,
+            started_ms: 0,
+            bytes: 0,
+            overlap: None,
+        };
+        for table in TABLES {
+            let (mut from, to) = row_range(table, moving.source, &moving.keys);
+            loop {
+                let (page, pages) = self.pull(moving.source, from, to.clone()).await?;
+                let holders = self.coordinator.nearest_first(pages.keys().copied().collect());
+                let mut rows = page.copies;
+                rows.extend(page.unsettled.iter().filter_map(|(key, _)| newest_value(&pages, key)));
+                rows.retain(|(_, held)| held.ballot > merge.cutoff);
+                for _ in 0..MERGE_ATTEMPTS {
+                    let failed = BTreeMap::from_iter(self.copy(moving, rows.clone(), &holders).await?);
+                    rows.retain(|(key, _)| failed.contains_key(key));
+                }
+                if !rows.is_empty() {
+                    return Err(ClusterError::Unreached);
+                }
+                let Some(bound) = page.bound else { break };
+                from = bound;
+            }
+        }
+        Ok(())
+    }
+
+    /// A page of the source, and what each replica returned for it.
+    async fn pull(
+        self,
+        shard: ShardId,
+        from: RowKey,
+        to: RowKey,
+    ) -> Result<(TransferPage<RowKey, Row>, Pages), ClusterError> {
+        let Responses { sets, by_node } = self.send_fenced(shard, Request::Pull { from, to }).await?;
+        let mut pages = BTreeMap::new();
+        for (node, response) in by_node {
+            if let Response::Pulled(page) = response {
+                pages.insert(node, page);
+            }
+        }
+        let page = transfer_page::<_, _, NodeRules>(&sets, &pages).ok_or(ClusterError::Unreached)?;
+        Ok((page, pages))
+    }
+
+    /// Copies settled rows, and returns those that are not on a quorum of the destination afterwards.
+    async fn copy(
+        self,
+        moving: &Move,
+        rows: Vec<SourceRow>,
+        holders: &[NodeId],
+    ) -> Result<Vec<Unsettled>, ClusterError> {
+        let (mut without_body, mut unsettled) = (Vec::new(), Vec::new());
+        for batch in batches(rows, |_| 0) {
+            for offered in self.offer(moving, batch).await? {
+                if offered.needs_body {
+                    without_body.push(offered.row);
+                } else if !offered.is_copied {
+                    unsettled.push(to_settle(offered.row));
+                }
+            }
+        }
+        let batches = batches(without_body, Row::inline_bytes).into_iter();
+        let copies: Vec<_> = batches.map(|batch| self.copy_bodies(moving, batch, holders)).collect();
+        let mut copies = stream::iter(copies).buffer_unordered(CONCURRENT_BATCHES);
+        while let Some(failed) = copies.try_next().await? {
+            unsettled.extend(failed);
+        }
+        Ok(unsettled)
+    }
+
+    async fn copy_bodies(
+        self,
+        moving: &Move,
+        mut missing: Vec<SourceRow>,
+        holders: &[NodeId],
+    ) -> Result<Vec<Unsettled>, ClusterError> {
+        let mut whole = Vec::with_capacity(missing.len());
+        for &node in holders {
+            if missing.is_empty() {
+                break;
+            }
+            let mut fetched = self.fetch(moving, node, &missing).await.into_iter();
+            for (key, head) in std::mem::take(&mut missing) {
+                // The row may have been replaced since it was pulled.
+                let is_same = |found: &Accepted<Row>| (found.ballot, found.op) == (head.ballot, head.op);
+                match fetched.next().flatten().filter(is_same) {
+                    Some(found) => whole.push((key, found)),
+                    None => missing.push((key, head)),
+                }
+            }
+        }
+        if !whole.is_empty() {
+            let offered = self.offer(moving, whole).await?.into_iter();
+            missing.extend(offered.filter(|offered| !offered.is_copied).map(|offered| offered.row));
+        }
+        self.coordinator.rest(1).await;
+        Ok(missing.into_iter().map(to_settle).collect())
+    }
+
+    /// One source replica's values for the first of these rows; none if it does not respond.
+    async fn fetch(self, moving: &Move, node: NodeId, rows: &[SourceRow]) -> Vec<Option<Accepted<Row>>> {
+        let coordinator = self.coordinator;
+        let request = Request::Fetch(rows.iter().map(|(key, _)| key.clone()).collect());
+        let place = coordinator.place_shard(moving.source, Spread::Majorities);
+        let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
+        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
+        match coordinator.env.timeout(timeout, call).await {
+            Ok((Answer::Move(Response::Rows(rows)), _)) => rows,
+            Ok(_) | Err(_) => Vec::new(),
+        }
+    }
+
+    async fn offer(self, moving: &Move, rows: Vec<SourceRow>) -> Result<Vec<Offered>, ClusterError> {
+        let mut copies = rows.clone();
+        copies.iter_mut().for_each(|(key, _)| relocate(key, moving.destination));
+        let Responses { sets, by_node } = self.send_fenced(moving.destination, Request::Copy(copies)).await?;
+        let result = |node: NodeId, index: usize| {
+            let Some(Response::Copied(results)) = by_node.get(&node) else {
+                return None;
+            };
+            results.get(index).copied()
+        };
+        let offered = rows.into_iter().enumerate().map(|(index, row)| Offered {
+            row,
+            is_copied: is_copied::<NodeRules>(&sets, |node| result(node, index) == Some(CopyResult::Stored)),
+            needs_body: (by_node.keys()).any(|node| result(*node, index) == Some(CopyResult::NeedsBody)),
+        });
+        Ok(offered.collect())
+    }
+
+    /// Settles a row through the cached map, which is at least as new as this one.
+    async fn settle(self, (mut row, above): Unsettled) -> Result<(), ClusterError> {
+        let (coordinator, bucket) = (self.coordinator, self.map.bucket());
+        relocate(&mut row, bucket);
+        let place = coordinator.place_key(bucket, &position(&row), Spread::Majorities);
+        match coordinator.settle(place, &row, above, Contention::Expected).await {
+            SettleOutcome::Settled(_) => Ok(()),
+            SettleOutcome::Gated => Err(ClusterError::Gated),
+            SettleOutcome::Unreached => Err(ClusterError::Unreached),
+        }
+    }
+}
+
+fn newest_value(pages: &Pages, key: &RowKey) -> Option<SourceRow> {
+    let cells = pages.values().flat_map(|page| &page.rows).filter(|(row, _)| row == key);
+    let values = cells.filter_map(|(_, cell)| cell.accepted.as_ref());
+    Some((key.clone(), values.max_by_key(|held| held.ballot)?.clone()))
+}
+
+fn to_settle((key, held): SourceRow) -> Unsettled {
+    (key, held.ballot)
+}
+
+/// Divides rows into messages. `body_bytes` is the size that a row will have in addition to its metadata.
+fn batches(rows: Vec<SourceRow>, body_bytes: fn(&Row) -> u64) -> Vec<Vec<SourceRow>> {
+    let (mut batches, mut free): (Vec<Vec<SourceRow>>, u64) = (Vec::new(), 0);
+    for row in rows {
+        let bytes = encode(&row).len() as u64 + row.1.content.live().map_or(0, body_bytes);
+        match batches.last_mut().filter(|_| bytes <= free) {
+            Some(batch) => batch.push(row),
+            None => {
+                batches.push(vec![row]);
+                free = BATCH_MAX_BYTES;
+            }
+        }
+        free = free.saturating_sub(bytes);
+    }
+    batches
+}

@@ -1,0 +1,130 @@
+//! Opens the partitions that this node has just entered. It serves no request there until it has their gates, fences and
+//! purge watermarks.
+//!
+//! These are pulled for all partitions at once, ahead of the syncs, which take their time over the rows.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use trellis_spec::digest::leaves::Extent;
+use trellis_spec::layout::{Partition, Sync, SyncInput, SyncStep};
+use trellis_spec::register::Accepted;
+use trellis_spec::row::{Row, RowKey, gate_and_fence_keys};
+
+use super::sharded::Shards;
+use super::{Everything, Interrupted, Movers, Scope, Syncing};
+use crate::common::amount::Amount;
+use crate::coordinator::quorum::watched;
+use crate::replica::pull::RowCopied;
+
+/// Partitions that are opened at a time: each takes a small message to a few nodes.
+const OPENED_AT_A_TIME: usize = 256;
+/// A pull has no end key, so its page also contains rows that follow the gates. Most partitions have few gates, so the
+/// first page is small, and each further page is larger by a factor.
+const FIRST_PAGE_ROWS: u32 = 4;
+const PAGE_GROWTH: u32 = 8;
+
+impl<S: Scope> Syncing<'_, S> {
+    /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` applies to each page.
+    pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
+        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
+        if replica.has_opened(at)? {
+            return Ok(());
+        }
+        let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
+        let mut protocol = watched::sync(replica.recorder(), sync, Extent::Everything);
+        let (mut calls, mut limit) = (FuturesUnordered::new(), FIRST_PAGE_ROWS);
+        let mut step = protocol.on(SyncInput::Start);
+        loop {
+            step = match step {
+                SyncStep::Pull { round, from } => {
+                    calls = self.pull_from_all(round, Extent::Everything, from.as_ref(), limit);
+                    limit = limit.saturating_mul(PAGE_GROWTH).min(self.page_limit());
+                    SyncStep::Wait
+                }
+                SyncStep::Wait => {
+                    self.hear(&mut protocol, &mut calls, &mut Shards::default(), timeout)
+                        .await?
+                }
+                SyncStep::Copy(gates) => {
+                    self.store_gates(&gates).await?;
+                    protocol.on(SyncInput::Copied(Vec::new()))
+                }
+                SyncStep::Raise(floor) => return Ok(replica.raise_floor(at, floor).await?),
+                SyncStep::Ask(..) | SyncStep::Again { .. } | SyncStep::Gated(_) | SyncStep::Done(_) => {
+                    return Err(Interrupted::Unreached);
+                }
+            };
+        }
+    }
+
+    /// Stores gates and fences durably. Clients are waiting, so the bandwidth limit of syncs does not apply.
+    async fn store_gates(&self, gates: &[(RowKey, Accepted<Row>)]) -> Result<(), Interrupted> {
+        for (key, gate) in gates {
+            match self.take(key, gate).await? {
+                RowCopied::Held => {}
+                RowCopied::Taken => self.count(Amount::row(key, gate)),
+                RowCopied::NeedsBody | RowCopied::Promised(_) => return Err(Interrupted::Unreached),
+            }
+        }
+        Ok(self.coordinator.replica.copies_durable().await?)
+    }
+}
+
+impl Movers {
+    /// Works forever: at every change of what is known of layouts, and again after a pause where something is left.
+    pub(super) async fn keep_open(&self) {
+        let mut changes = self.coordinator.layouts().changes();
+        let pause = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        loop {
+            changes.mark_unchanged();
+            let left = self.open_all().await;
+            let changed = changes.changed();
+            if left == 0 {
+                changed.await;
+            } else {
+                let _ = self.coordinator.env.timeout(pause, changed).await;
+            }
+        }
+    }
+
+    /// Opens what is to be opened now; says how much could not be.
+    async fn open_all(&self) -> usize {
+        let entering = self.entering();
+        let count = entering.len();
+        let opened = futures_util::stream::iter(entering).map(|partition| self.open(partition));
+        let opened = opened.buffer_unordered(OPENED_AT_A_TIME);
+        let opened: usize = opened.filter(|opened| std::future::ready(*opened)).count().await;
+        count - opened
+    }
+
+    async fn open(&self, partition: Partition) -> bool {
+        // Others must not wait long for one whose sources are silent.
+        let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        let opened = match self.syncing(partition, Everything) {
+            Ok(sync) => sync.open(limit).await,
+            Err(interrupted) => Err(interrupted),
+        };
+        if let Err(interrupted) = &opened {
+            tracing::debug!(?partition, %interrupted, "cannot fetch the gates and purge watermarks of a partition; retrying");
+        }
+        opened.is_ok()
+    }
+
+    /// Partitions of rows in which this node has a part, and no floor yet.
+    fn entering(&self) -> Vec<Partition> {
+        let known = self.coordinator.layouts().now();
+        let (me, knowledge) = (known.peer.me, &known.peer.knowledge);
+        let all = knowledge
+            .newest()
+            .into_iter()
+            .flat_map(|newest| newest.row_partitions());
+        let is_entering = |partition: &Partition| {
+            let view = knowledge.view(*partition);
+            let mut active = knowledge.since(view.lo);
+            active.any(|layout| layout.holds(me, *partition)) && self.coordinator.replica.is_entering(*partition)
+        };
+        all.filter(is_entering).collect()
+    }
+}

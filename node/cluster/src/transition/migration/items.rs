@@ -1,0 +1,141 @@
+//! Drives the [sync of K2V items](trellis_spec::causal::sync), for a layout transition and for anti-entropy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_link::{Lane, SINCE_ITEM_CALLS};
+use trellis_spec::causal::sync::{Pull, SyncStep};
+use trellis_spec::digest::leaves::Digest;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+
+use super::{Interrupted, Scope, Syncing};
+use crate::replica::Payload;
+use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
+
+impl<S: Scope> Syncing<'_, S> {
+    /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
+    pub(super) async fn take_over_items(&self) -> Result<(), Interrupted> {
+        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
+        let sets = self.sources.pulled_sets();
+        if sets.verdict(|_| Vote::Open) == Verdict::Reached {
+            return Ok(());
+        }
+        let id = replica.start_item_sync(at, sets.clone())?;
+        let mut sources = self.source_states(sets.members());
+        while let Some((node, state)) = sources.next().await {
+            self.check_view()?;
+            let Some(state) = state else { continue };
+            match self.import_items(id, node, state).await {
+                Ok(true) => return Ok(replica.items_durable(at).await?),
+                Ok(false) | Err(Interrupted::Unreached) => self.check_view()?,
+                Err(interrupted) => return Err(interrupted),
+            }
+        }
+        Err(Interrupted::Unreached)
+    }
+
+    /// Imports the items of each replica that has a write which this one lacks. Fails unless a quorum was compared.
+    pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
+        let (coordinator, at) = (self.coordinator, self.place.sync_context());
+        let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
+        let needs_sync = replica.set_items_need_sync(at, false)?;
+        let is_needed = |state: &SourceState| needs_sync || !matches!(replica.has_writes_of(at, state), Ok(true));
+        sources.retain(|_, state| is_needed(state));
+        if sources.is_empty() {
+            return Ok(());
+        }
+        // Most differences are writes in flight.
+        coordinator.patience(&self.place).await;
+        for (node, state) in sources.into_iter().filter(|(_, state)| is_needed(state)) {
+            let id = replica.start_item_sync(at, ReplicaSets::new(vec![vec![node]]))?;
+            let imported = self.import_items(id, node, state).await;
+            if !matches!(imported, Ok(true)) {
+                replica.set_items_need_sync(at, needs_sync)?;
+                return imported.and(Err(Interrupted::Unreached));
+            }
+        }
+        Ok(replica.items_durable(at).await?)
+    }
+
+    /// The states of the other replicas: those of a quorum, and any that follow soon after.
+    async fn other_replicas(&self) -> Result<BTreeMap<NodeId, SourceState>, Interrupted> {
+        let (coordinator, sets) = (self.coordinator, &self.place.sets);
+        let (me, away) = (coordinator.me(), coordinator.replica.repairs().contact.away(|_| true));
+        let mut others = sets.members();
+        others.retain(|node| *node != me && !away.contains(node));
+        let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
+        loop {
+            let vote = |node| match node == me || states.contains_key(&node) {
+                true => Vote::Yes,
+                false => Vote::Open,
+            };
+            let has_quorum = sets.verdict(vote) == Verdict::Reached;
+            let wait = match has_quorum {
+                true => Duration::from_millis(coordinator.limits.patience_ms),
+                false => self.step_limit(),
+            };
+            match coordinator.env.timeout(wait, pending.next()).await {
+                Ok(Some((node, state))) => states.extend(state.map(|state| (node, state))),
+                Ok(None) | Err(_) if has_quorum => return Ok(states),
+                Ok(None) | Err(_) => return Err(Interrupted::Unreached),
+            }
+        }
+    }
+
+    fn source_states(
+        &self,
+        nodes: Vec<NodeId>,
+    ) -> FuturesUnordered<impl Future<Output = (NodeId, Option<SourceState>)>> {
+        let request = |node| async move { (node, self.source_state(node).await) };
+        self.coordinator.nearest_first(nodes).into_iter().map(request).collect()
+    }
+
+    async fn source_state(&self, node: NodeId) -> Option<SourceState> {
+        let calls = &self.coordinator.calls;
+        if calls.speaks(node, SINCE_ITEM_CALLS) {
+            let ItemReply::Summary(state) = self.request_items(node, ItemCall::Summary).await? else {
+                return None;
+            };
+            return Some(state);
+        }
+        // An older version has no items. It must still adopt the view, or it could accept some after an upgrade.
+        let envelope = self.place.envelope(Call::Leaves(Digest::default()));
+        let call = calls.call(node, Lane::Control, envelope, Payload::Nothing);
+        let (answer, _) = self.coordinator.env.timeout(self.step_limit(), call).await.ok()?;
+        (matches!(answer, Answer::Leaves(_)) && !calls.speaks(node, SINCE_ITEM_CALLS)).then(SourceState::default)
+    }
+
+    /// Imports one source, and returns whether that completed the sync.
+    async fn import_items(&self, id: u64, node: NodeId, state: SourceState) -> Result<bool, Interrupted> {
+        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
+        let mut step = replica.import_summary(at, (id, node), state)?;
+        loop {
+            step = match step {
+                SyncStep::Done => return Ok(true),
+                SyncStep::Wait => return Ok(false),
+                SyncStep::Send(id, Pull::Summary) => {
+                    let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
+                    replica.import_summary(at, (id, node), state)?
+                }
+                SyncStep::Send(id, Pull::Page(from)) => {
+                    let snapshot = replica.snapshot_items(at, from.unwrap_or_default())?;
+                    let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
+                    let Some(ItemReply::Pulled(pulled)) = reply else {
+                        return Err(Interrupted::Unreached);
+                    };
+                    replica.cells().ready().await?;
+                    let (step, amount) = replica.import_page(at, (id, node), &snapshot, pulled)?;
+                    self.copied(amount).await;
+                    step
+                }
+            };
+        }
+    }
+
+    async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
+        let call = self.coordinator.calls.call_items(node, &self.place, &call, None);
+        self.coordinator.env.timeout(self.step_limit(), call).await.ok()?.1
+    }
+}

@@ -1,0 +1,228 @@
+//! Encoding of messages and rows: a version byte, then postcard.
+//!
+//! The same types that the model explores travel between nodes and lie on disk. A reader refuses versions that it does
+//! not know.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use trellis_s3api::encryption::{is_authenticated, is_encrypted};
+use trellis_s3api::settings::Settings;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_spec::row::{Base, Extended, Object, Row};
+use trellis_spec::shard::ShardMap;
+use trellis_storage::{CORRUPT_VALUE, FOLDER_FORMAT};
+
+/// The version of everything that this program encodes.
+const VERSION: u8 = 1;
+// Calls to replicas start with the version, so it must be reserved among the message tags.
+const _: () = assert!(VERSION == trellis_env::tags::message::ENVELOPE);
+
+/// The format of data folders in which [`trellis_spec::row::Extended`] rows may lie.
+pub const SINCE_EXTENDED_ROWS: u32 = 4;
+/// That in which [`trellis_spec::row::Entry`] rows may lie, and encrypted objects.
+pub const SINCE_ENTRIES: u32 = 5;
+/// That in which [`trellis_spec::row::Annotation`] rows may lie.
+pub const SINCE_ANNOTATIONS: u32 = 6;
+/// The format in which objects, uploads and annotations may be encrypted with AES-GCM.
+pub const SINCE_AUTHENTICATED_ENCRYPTION: u32 = 7;
+/// The format in which buckets may have versioning.
+pub const SINCE_VERSIONING: u32 = 8;
+/// The format in which buckets may have K2V items.
+pub const SINCE_ITEMS: u32 = 9;
+
+/// The format in which buckets may have shards.
+pub const SINCE_SHARDS: u32 = 10;
+/// The format in which buckets may be content-addressed.
+pub const SINCE_CONTENT_ADDRESSING: u32 = 11;
+
+/// The newest format that every node with this link version can read.
+pub(crate) const fn readable_format(link_version: u16) -> u32 {
+    match link_version {
+        ..=7 => 3,
+        8 => SINCE_EXTENDED_ROWS,
+        9 | 10 => SINCE_ENTRIES,
+        11 | 12 => SINCE_ANNOTATIONS,
+        13 => SINCE_ITEMS,
+        14 => SINCE_SHARDS,
+        15.. => SINCE_CONTENT_ADDRESSING,
+    }
+}
+
+const _: () = assert!(
+    readable_format(trellis_link::VERSION) == FOLDER_FORMAT,
+    "a new format needs a new link version"
+);
+
+/// The extended field that marks a content-addressed bucket. It repeats the document of that setting, so that the head of the
+/// row determines the format, and so that a salvage can restore the setting.
+pub const CONTENT_ADDRESSING_FIELD: u16 = 7;
+
+/// The settings in the document of a bucket's row.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum StoredSettings<S> {
+    /// Earlier versions preserve and ignore an unknown setting, but cannot parse this wrapper. A node that has no replica of the
+    /// row can be rolled back, and must then fail requests instead of accepting unverified objects.
+    ContentAddressed {
+        content_addressed: S,
+    },
+    Ordinary(S),
+}
+
+/// The document in which a bucket's row holds its settings.
+pub fn encode_settings(settings: &Settings) -> Vec<u8> {
+    let stored = match settings.content_addressing() {
+        Some(_) => StoredSettings::ContentAddressed {
+            content_addressed: settings,
+        },
+        None => StoredSettings::Ordinary(settings),
+    };
+    serde_json::to_vec(&stored).expect("settings have only texts as keys")
+}
+
+/// The settings in the document of a bucket's row; `None` if it cannot be parsed.
+pub fn decode_settings(document: &[u8]) -> Option<Settings> {
+    match serde_json::from_slice(document).ok()? {
+        StoredSettings::ContentAddressed { content_addressed } => Some(content_addressed),
+        StoredSettings::Ordinary(settings) => Some(settings),
+    }
+}
+
+/// The extended field that holds the shard map of a bucket.
+pub const SHARDS_FIELD: u16 = 6;
+
+/// The shard map in the row of a bucket; `None` if the bucket has never been split.
+pub fn shard_map_in(row: &Row) -> Option<ShardMap> {
+    row.bucket()?;
+    decode(row.extended()?.fields.get(&SHARDS_FIELD)?).ok()
+}
+
+/// The extended field that marks a bucket which has, or has had, K2V items. It has the ID of the last deletion that
+/// claimed the bucket, or is empty. Replicas of version 0.2.0 reject a claim with another ID.
+pub const ITEMS_FIELD: u16 = 5;
+
+/// The extended field that holds the [confirmation](trellis_spec::recovery::LifecycleConfirmation) of a bucket's lifecycle rules.
+pub const LIFECYCLE_FIELD: u16 = 8;
+
+/// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be parsed.
+pub(crate) fn versioning_in(row: &Row) -> Option<Versioning> {
+    row.bucket()?;
+    match row.extended().and_then(|extended| extended.document.as_ref()) {
+        Some(document) => Some(decode_settings(document.text.bytes.as_ref()?)?.versioning()),
+        None => Some(Versioning::Unversioned),
+    }
+}
+
+/// Whether this is the row of a bucket that has, or has had, K2V items.
+pub fn has_items(row: &Row) -> bool {
+    row.bucket().is_some()
+        && row
+            .extended()
+            .is_some_and(|extended| extended.fields.contains_key(&ITEMS_FIELD))
+}
+
+/// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of an
+/// encrypted object, and so cannot serve its ciphertext.
+pub fn object_row(object: Object) -> Row {
+    match is_encrypted(&object.headers) {
+        true => extended_row(Base::Object(object)),
+        false => Row::Object(object),
+    }
+}
+
+/// An extended row without further data.
+pub fn extended_row(base: Base) -> Row {
+    Row::Extended(Extended {
+        base,
+        document: None,
+        fields: BTreeMap::new(),
+    })
+}
+
+/// The data format that a row needs. The row of a bucket must include its settings.
+pub(crate) fn format_for(row: &Row) -> Option<u32> {
+    let headers = row.object().map(|object| &object.headers);
+    let headers = headers.or_else(|| row.upload().map(|upload| &upload.headers));
+    let headers = headers.or_else(|| row.annotation().map(|annotation| &annotation.text.headers));
+    match row {
+        Row::Extended(extended) if extended.fields.contains_key(&CONTENT_ADDRESSING_FIELD) => {
+            Some(SINCE_CONTENT_ADDRESSING)
+        }
+        Row::Fence(_) => Some(SINCE_SHARDS),
+        Row::Extended(extended) if extended.fields.contains_key(&SHARDS_FIELD) => Some(SINCE_SHARDS),
+        Row::Extended(_) if has_items(row) => Some(SINCE_ITEMS),
+        Row::Extended(_) if versioning_in(row).is_some_and(|state| state != Versioning::Unversioned) => {
+            Some(SINCE_VERSIONING)
+        }
+        Row::Version(_) | Row::AttemptLog(_) => Some(SINCE_VERSIONING),
+        Row::Gate(gate) if gate.is_versioned() => Some(SINCE_VERSIONING),
+        Row::Annotation(_) | Row::Extended(_) if headers.is_some_and(is_authenticated) => {
+            Some(SINCE_AUTHENTICATED_ENCRYPTION)
+        }
+        Row::Annotation(_) => Some(SINCE_ANNOTATIONS),
+        Row::Entry(_) => Some(SINCE_ENTRIES),
+        Row::Extended(_) if headers.is_some_and(is_encrypted) => Some(SINCE_ENTRIES),
+        Row::Extended(_) => Some(SINCE_EXTENDED_ROWS),
+        Row::Object(_) | Row::Upload(_) | Row::Part(_) | Row::Manifest(_) | Row::Page(_) => None,
+        Row::Gate(_) | Row::Bucket(_) | Row::Name(_) | Row::AccessKey(_) => None,
+    }
+}
+
+/// Bytes that are not what they should be.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// Nothing at all.
+    #[error("an empty record")]
+    Empty,
+    /// Written by a newer program.
+    #[error("a record with unsupported encoding version {0}")]
+    Version(u8),
+    /// Damaged.
+    #[error("a corrupt record: {0}")]
+    Damaged(postcard::Error),
+    /// The row store has lost the value.
+    #[error("a corrupt row")]
+    Corrupt,
+    /// Of another kind than the rows around it.
+    #[error("a non-object row in the key range of objects")]
+    NoObject,
+}
+
+/// The encoding of `value`. Public for those who watch what travels between nodes, and change it to see what comes of it.
+pub fn encode<T: Serialize>(value: &T) -> Bytes {
+    /// Most messages and rows fit into so much.
+    const USUAL_BYTES: usize = 256;
+    let mut encoded = Vec::with_capacity(USUAL_BYTES);
+    encoded.push(VERSION);
+    let encoded = postcard::to_extend(value, encoded).expect("writing to a vector cannot fail");
+    encoded.into()
+}
+
+/// The value that `bytes` encode. Public for those who watch what travels between nodes.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    decode_in_place(bytes)
+}
+
+/// The same of a value that borrows from `bytes`.
+pub(crate) fn decode_in_place<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<T, DecodeError> {
+    match bytes.split_first() {
+        None => Err(DecodeError::Empty),
+        Some(_) if bytes == CORRUPT_VALUE => Err(DecodeError::Corrupt),
+        Some((&VERSION, encoded)) => postcard::from_bytes(encoded).map_err(DecodeError::Damaged),
+        Some((version, _)) => Err(DecodeError::Version(*version)),
+    }
+}
+
+/// Written, it is read as the same value, which is written as the same bytes. What ends early is not taken for a whole;
+/// `cut` says where, whatever number it is.
+pub fn is_kept<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T, cut: usize) {
+    let bytes = encode(value);
+    let read = decode::<T>(&bytes).expect("what was just written is read");
+    assert_eq!(read, *value);
+    assert_eq!(encode(&read), bytes);
+    let torn = decode::<T>(&bytes[..cut % bytes.len()]);
+    assert!(torn.is_err(), "read from the beginning alone: {torn:?}");
+}

@@ -1,0 +1,108 @@
+//! Tests of the data directory.
+
+use trellis_cluster::folder::*;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use proptest::prelude::{prop_assert_eq, proptest};
+use trellis_env::Env;
+use trellis_storage::disks::claim::{DEFAULT_FOLDER, LOST_AND_FOUND};
+
+use trellis_strategies::made;
+
+proptest! {
+    #[test]
+    fn the_name_of_a_node_is_read_as_it_was_printed(name in made(NodeName::arbitrary), cut in 0..97_usize) {
+        let text = name.to_string();
+        prop_assert_eq!(text.parse(), Ok(name));
+        prop_assert_eq!(name.key.to_string().parse(), Ok(name.key));
+        prop_assert_eq!(text[..cut].parse::<NodeName>(), Err(NotANodeName));
+    }
+}
+
+#[tokio::test]
+async fn a_folder_keeps_its_node() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let path = home.path().join("data");
+    assert!(matches!(NodeFolder::open(&path), Err(FolderError::NotInitialised(_))));
+    assert!(!path.exists(), "looking makes no folder");
+    let made = NodeFolder::open_or_create(&path, &env).unwrap().name();
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, FOLDER_MODE);
+    assert_eq!(read_name(&path).unwrap(), made);
+    assert_eq!(NodeFolder::open(&path).unwrap().name(), made);
+    assert_eq!("ab-cd".parse::<NodeName>(), Err(NotANodeName));
+}
+
+#[tokio::test]
+async fn rows_without_their_node_are_refused() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    drop(NodeFolder::open_or_create(home.path(), &env).unwrap());
+    fs::create_dir(home.path().join(ROWS_FOLDER)).unwrap();
+    fs::remove_file(home.path().join(IDENTITY_FILE)).unwrap();
+    let opened = NodeFolder::open_or_create(home.path(), &env);
+    assert!(matches!(opened, Err(FolderError::Incomplete(_))));
+    assert!(matches!(NodeFolder::open(home.path()), Err(FolderError::Incomplete(_))));
+}
+
+#[tokio::test]
+async fn a_node_is_made_only_where_nothing_else_is() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let (mounted, wrong) = (home.path().join("mounted"), home.path().join("wrong"));
+    for folder in [&mounted.join(LOST_AND_FOUND), &mounted.join(DEFAULT_FOLDER), &wrong] {
+        fs::create_dir_all(folder).unwrap();
+    }
+    let made = NodeFolder::open_or_create(&mounted, &env).unwrap().name();
+    fs::write(mounted.join("notes"), "").unwrap();
+    assert_eq!(NodeFolder::open_or_create(&mounted, &env).unwrap().name(), made);
+
+    fs::write(wrong.join("notes"), "").unwrap();
+    for refused in [NodeFolder::open_or_create(&wrong, &env), NodeFolder::open(&wrong)] {
+        let why = refused.unwrap_err().to_string();
+        assert!(
+            why.contains("such as notes") && why.contains("a directory that is empty"),
+            "{why}"
+        );
+    }
+    assert_eq!(fs::read_dir(&wrong).unwrap().count(), 1, "nothing was changed");
+}
+
+#[tokio::test]
+async fn a_node_whose_making_was_cut_short_is_made_whole() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    drop(NodeFolder::open_or_create(home.path(), &env).unwrap());
+    fs::rename(home.path().join(IDENTITY_FILE), home.path().join("node.new")).unwrap();
+    for beside in ["format.new", "disk-id.new"] {
+        fs::write(home.path().join(beside), "").unwrap();
+    }
+    assert!(matches!(
+        NodeFolder::open(home.path()),
+        Err(FolderError::NotInitialised(_))
+    ));
+    NodeFolder::open_or_create(home.path(), &env).unwrap();
+    NodeFolder::open(home.path()).unwrap();
+}
+
+#[tokio::test]
+async fn rows_that_are_gone_are_missed_and_those_that_never_were_are_not() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let folder = NodeFolder::open_or_create(home.path(), &env).unwrap();
+    check_rows(home.path()).unwrap();
+    folder.rows_began().unwrap();
+    assert!(matches!(check_rows(home.path()), Err(FolderError::RowsGone { .. })));
+    fs::create_dir_all(folder.rows().join(LOG_FOLDER)).unwrap();
+    assert!(matches!(check_rows(home.path()), Err(FolderError::RowsGone { .. })));
+    fs::write(folder.rows().join(LOG_FOLDER).join("segment"), "rows").unwrap();
+    check_rows(home.path()).unwrap();
+    folder.rows_began().unwrap();
+}
+
+#[tokio::test]
+async fn another_first_layout_is_refused() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let folder = NodeFolder::open_or_create(home.path(), &env).unwrap();
+    folder.begin_with(&[1; 32]).unwrap();
+    folder.begin_with(&[1; 32]).unwrap();
+    let refused = folder.begin_with(&[2; 32]);
+    assert!(matches!(refused, Err(FolderError::OtherLayout { .. })));
+}

@@ -1,0 +1,39 @@
+//! Tests of `health::lost`.
+
+use trellis_cluster::health::lost::LostObject;
+use trellis_cluster::inventory::lost::Lost;
+use trellis_spec::row::BlockName;
+use trellis_spec::row::BucketId;
+use trellis_spec::row::{Address, BlockReference, VersionId};
+
+#[test]
+fn long_keys_are_cut_between_characters_and_nothing_in_them_is_obeyed() {
+    let words = |key: &str| {
+        let object = LostObject {
+            bucket: Some("bucket".to_owned()),
+            key: key.to_owned(),
+            upload_id: None,
+            parts: Vec::new(),
+        };
+        object.words(60)
+    };
+    assert_eq!(words("a/\u{1b}b"), r#"object "a/\u{1b}b" in bucket "bucket""#);
+    let (fits, longer) = ("ö".repeat(60), "ö".repeat(61));
+    assert_eq!(words(&fits), format!("object {fits:?} in bucket \"bucket\""));
+    assert_eq!(words(&longer), format!("object {fits:?}… in bucket \"bucket\""));
+}
+
+#[test]
+fn blocks_are_counted_once_however_many_objects_share_them() {
+    let reference = |block: u8, version: u8| BlockReference {
+        block: BlockName([block; 32]),
+        owner: Address::bucket(BucketId([version; 16])),
+        version: VersionId([version; 16]),
+        until: 0,
+    };
+    let mut lost = Lost::default();
+    for (block, version) in [(1, 5), (2, 1), (1, 3), (1, 9), (2, 1)] {
+        lost.add(&reference(block, version));
+    }
+    assert_eq!((lost.blocks(), lost.references().count()), (2, 4));
+}

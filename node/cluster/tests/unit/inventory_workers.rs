@@ -1,0 +1,39 @@
+//! Tests of `inventory::workers`.
+
+use std::time::Duration;
+use trellis_cluster::common::amount::Amount;
+use trellis_cluster::inventory::workers::{Worker, WorkerState, Workers};
+use trellis_env::simulation::Simulation;
+use trellis_spec::layout::Partition;
+
+#[test]
+fn a_run_has_a_rate_an_estimate_and_an_end() {
+    Simulation::run(1, |simulation| async move {
+        let (env, workers) = (simulation.node("node").env(), Workers::default());
+        assert_eq!(workers.of(&env, Worker::Migration), None);
+        workers.begin(&env, Worker::Migration, 4);
+        workers.enter(&env, Worker::Migration, Partition(7));
+        let none = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!((none.state, none.seconds_left), (WorkerState::Working, None));
+        workers.copied(Worker::Migration, Partition(7), Amount::block(3_000));
+        simulation.sleep(Duration::from_secs(10)).await;
+        let amid = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!((amid.partitions[0].partition, amid.partitions[0].seconds), (7, 10));
+        assert_eq!((amid.bytes_per_s, amid.partitions[0].done.blocks), (300, 1));
+        workers.leave(Worker::Migration, Partition(7));
+        workers.step(Worker::Migration);
+        let later = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!((later.seconds_left, later.partitions.len()), (Some(30), 0));
+        workers.failed(&env, Worker::Migration, &"too few nodes answer");
+        workers.pause(&env, Worker::Migration, "too few nodes answer".to_owned());
+        simulation.sleep(Duration::from_secs(10)).await;
+        let paused = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!(
+            (paused.state, paused.seconds, paused.runs),
+            (WorkerState::Paused, 10, 1)
+        );
+        assert!(paused.last_error.is_some() && paused.seconds_left.is_none());
+        workers.begin(&env, Worker::Migration, 1);
+        assert_eq!(workers.of(&env, Worker::Migration).unwrap().paused, None);
+    });
+}

@@ -1,0 +1,43 @@
+//! Unit tests. They are outside the library, so that the library is compiled only once.
+
+#![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
+
+mod blocks_references;
+mod common_amount;
+mod common_item_keys;
+mod common_limits;
+mod common_row_names;
+mod encodings;
+mod events;
+mod events_config;
+mod first_layout;
+mod folder;
+mod folder_disk_size;
+mod gc_blocks_pace;
+mod gc_blocks_unread;
+mod health_condition;
+mod health_format;
+mod health_lost;
+mod health_redundancy;
+mod health_traffic;
+mod inventory_contact;
+mod inventory_returning;
+mod inventory_traffic;
+mod inventory_trees;
+mod inventory_workers;
+mod layouts_digests;
+mod peers_history;
+mod peers_logs;
+mod peers_refusal;
+mod peers_standing;
+mod peers_standing_rotation;
+mod replica_cells;
+mod replica_deleted;
+mod replica_shards_sizes;
+mod replica_summary;
+mod replica_sums;
+mod trace;
+mod trace_encodings;
+mod trace_files;
+mod transition_elect;
+mod wire;

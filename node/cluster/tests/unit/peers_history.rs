@@ -1,0 +1,41 @@
+//! Tests of `peers::history`.
+
+use std::sync::Mutex;
+use trellis_cluster::peers::history::{FILE, save};
+use trellis_cluster::peers::logs::{PeerLogs, locked};
+use trellis_env::secret_file::SecretFileError;
+use trellis_spec::incarnation::{History, Start};
+
+#[test]
+fn history_survives_a_failed_save_and_a_restart() {
+    let home = tempfile::tempdir().unwrap();
+    let (peers, obstacle) = (home.path().join("peers"), home.path().join("start-history.new"));
+    let logs = Mutex::new(PeerLogs::load(peers.clone()).unwrap());
+    let start = Start {
+        nonce: 0xab,
+        number: 2,
+        opened_at: 30,
+    };
+    let history = History::new(vec![start], Some(41));
+    locked(&logs).history.update(|stored| {
+        stored.clone_from(&history);
+        true
+    });
+    std::fs::create_dir(&obstacle).unwrap();
+    assert!(!save(&logs));
+    assert!(locked(&logs).history.is_unsaved);
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert!(save(&logs));
+    assert!(!locked(&logs).history.is_unsaved);
+    assert_eq!(PeerLogs::load(peers).unwrap().history.get(), &history);
+}
+
+#[test]
+fn corrupt_history_is_an_error() {
+    let home = tempfile::tempdir().unwrap();
+    for text in [&b"000000ab 2 3"[..], b"rejected\n", b"\xff\n"] {
+        std::fs::write(home.path().join(FILE), text).unwrap();
+        let loaded = PeerLogs::load(home.path().join("peers"));
+        assert!(matches!(loaded, Err(SecretFileError::Malformed { .. })));
+    }
+}

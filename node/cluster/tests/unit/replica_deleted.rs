@@ -1,0 +1,67 @@
+//! Tests of `replica::deleted`.
+
+use std::sync::Arc;
+
+use trellis_cluster::common::keyspace::PartitionEpoch;
+use trellis_cluster::replica::cells::Cells;
+use trellis_cluster::replica::deleted::Stretch;
+use trellis_env::simulation::Simulation;
+use trellis_spec::layout::Partition;
+use trellis_spec::listing::Tombstones;
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::row::{BucketId, BucketName, Row};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::tombstone::Periods;
+use trellis_storage::{Flush, MemoryDisk, MemoryRows, Room};
+
+const ROWS: u64 = 3000;
+
+#[test]
+fn what_is_remembered_is_what_the_rows_say_and_spares_reading_them() {
+    Simulation::run(1, |simulation| async move {
+        let env = simulation.node("node").env();
+        let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), Flush::ByHand).unwrap();
+        let cells = Cells::new(Arc::new(rows), Periods::of_age(0));
+        let epoch = PartitionEpoch::of_blocks(Partition(7));
+        let (pick, lock) = (|below| env.random_u64() % below, || cells.lock(epoch.partition));
+        let key = |number: u64| format!("{number:05}").into_bytes();
+        let write = |number, content| {
+            let before = cells.load(epoch, &key(number), Fetch::Head).unwrap().value;
+            let (ballot, op, base) = (Stamp::new(pick(1 << 40), 1), OpId::default(), None);
+            let accepted = Some(Accepted {
+                ballot,
+                op,
+                base,
+                content,
+            });
+            let after = Cell {
+                promised: ballot,
+                accepted,
+            };
+            lock().replace(epoch, &key(number), &before, after, Room::New).unwrap();
+        };
+        let steps = |from, to, limit| {
+            let (mut passed, mut wanted) = (Stretch::default(), Tombstones::default());
+            passed.end = key(from);
+            let mut step = || lock().pass_deleted(epoch, &mut passed, &key(to), limit).unwrap();
+            let (steps, until) = (1..ROWS)
+                .find_map(|steps| Some((steps, step().break_value()?)))
+                .unwrap();
+            let all = cells.scan(epoch, &key(from), Some(&key(to)), 1 << 20, usize::MAX);
+            let mut all = all.unwrap().value.cells.into_iter();
+            let end = all.find(|(key, cell)| !wanted.take(key, cell.accepted.as_ref().unwrap(), limit));
+            assert_eq!((passed.tombstones, until), (wanted, end.map(|(key, _)| key)));
+            steps
+        };
+        (0..ROWS).for_each(|number| write(number, Content::Tombstone));
+        assert_eq!([steps(0, ROWS, ROWS), steps(0, ROWS, ROWS)], [7, 1]);
+        for _ in 0..200 {
+            let (live, bucket) = (pick(ROWS), BucketId([1; 16]));
+            write(live, Content::Value(Row::Name(BucketName { bucket })));
+            steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
+            write(live, Content::Tombstone);
+            lock().forget(epoch, &[&key(pick(ROWS))], Stamp::ZERO).unwrap();
+            steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
+        }
+    });
+}

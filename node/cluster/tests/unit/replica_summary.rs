@@ -1,0 +1,36 @@
+//! Tests of `replica::summary`.
+
+use proptest::prelude::{any, prop_assert_eq, proptest};
+use trellis_cluster::replica::summary::{Listable, replaced};
+use trellis_cluster::wire::DecodeError;
+use trellis_cluster::wire::encode;
+use trellis_spec::register::{Accepted, Cell, Content};
+use trellis_spec::row::{AccessKey, Base, Extended, Object};
+use trellis_spec::row::{Row, Summary};
+use trellis_strategies::any_value;
+
+proptest! {
+    /// Older nodes send heads, from which the same has to come.
+    #[test]
+    fn a_stored_row_and_its_head_have_the_same_summary(
+        (cell, key) in any_value::<(Cell<Object>, AccessKey)>(),
+        headers in proptest::collection::btree_map("x-amz-(checksum-(type|crc32c|crc64nvme|sha1)|storage-class)", "[A-Z_]*", 0..4),
+        is_extended in any::<bool>(),
+    ) {
+        let row = |mut object: Object| {
+            object.headers.extend(headers.clone());
+            let (document, fields) = (None, Default::default());
+            Some(match is_extended {
+                true => Row::Extended(Extended { base: Base::Object(object), document, fields }),
+                false => Row::Object(object),
+            })
+        };
+        let Cell { promised, accepted } = cell;
+        let cell = Cell { promised, accepted: accepted.and_then(|held| replaced(held, row)) };
+        let summary = Summary::read(&encode(&cell));
+        let accepted = cell.accepted.and_then(|held| replaced(held, Summary::of));
+        prop_assert_eq!(summary, Ok(Cell { promised, accepted }));
+        let accepted = Some(Accepted { ballot: promised, op: Default::default(), base: None, content: Content::Value(Row::AccessKey(key)) });
+        prop_assert_eq!(Summary::read(&encode(&Cell { promised, accepted })), Err(DecodeError::NoObject));
+    }
+}

@@ -1,0 +1,221 @@
+//! Tests of `replica::sums`.
+
+use std::sync::Arc;
+
+use trellis_cluster::common::kept::Read;
+use trellis_cluster::common::keyspace::PartitionEpoch;
+use trellis_cluster::replica::cells::Cells;
+use trellis_cluster::replica::sums::Sum;
+use trellis_env::Env;
+use trellis_env::seeded::NodeRules;
+use trellis_env::simulation::Simulation;
+use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::leaves::Tree;
+use trellis_spec::layout::{LayoutVersion, Partition};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Accepted, Cell, Content};
+use trellis_spec::register::{Copied, Fetch, OpId};
+use trellis_spec::row::Row;
+use trellis_spec::row::{BucketId, BucketName, RowKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::tombstone::Periods;
+use trellis_storage::{Flush, MemoryDisk, MemoryRows, Room};
+
+const EPOCH: PartitionEpoch = PartitionEpoch {
+    partition: Partition(7),
+    entered: LayoutVersion(3),
+};
+const ME: NodeId = NodeId(5);
+const AGE_US: u64 = 4_000;
+
+/// One node's rows, and what is done to them.
+struct Life {
+    env: Env,
+    disk: MemoryDisk,
+    rows: Arc<MemoryRows>,
+    cells: Cells,
+    now_us: u64,
+    seed: u64,
+}
+
+fn open(env: &Env, disk: &MemoryDisk) -> (Arc<MemoryRows>, Cells) {
+    let (rows, _) = MemoryRows::open(disk, env.clone(), Flush::ByHand).unwrap();
+    let rows = Arc::new(rows);
+    (rows.clone(), Cells::new(rows, Periods::of_age(AGE_US)))
+}
+
+impl Life {
+    fn begin(env: Env, seed: u64) -> Self {
+        let disk = MemoryDisk::new();
+        let (rows, cells) = open(&env, &disk);
+        let now_us = 1_000_000;
+        Life {
+            env,
+            disk,
+            rows,
+            cells,
+            now_us,
+            seed,
+        }
+    }
+
+    fn pick(&self, below: u64) -> u64 {
+        self.env.random_u64() % below
+    }
+
+    fn key(&self) -> RowKey {
+        format!("row {:03}", self.pick(350)).into_bytes()
+    }
+
+    fn cell(&self, key: &[u8]) -> Cell<Row> {
+        self.cells.load(EPOCH, key, Fetch::Head).unwrap().value
+    }
+
+    fn value(&self) -> Accepted<Row> {
+        let bucket = BucketId([7; 16]);
+        let content = match self.pick(3) {
+            0 => Content::Tombstone,
+            _ => Content::Value(Row::Name(BucketName { bucket })),
+        };
+        Accepted {
+            ballot: Stamp::new(self.now_us - self.pick(2 * AGE_US), 1),
+            op: OpId(self.env.random_id()),
+            base: None,
+            content,
+        }
+    }
+
+    fn replace(&self, key: &[u8], before: &Cell<Row>, after: Cell<Row>) {
+        let mut rows = self.cells.lock(EPOCH.partition);
+        rows.replace(EPOCH, key, before, after, Room::New).unwrap();
+    }
+
+    /// Something of what happens to a node.
+    fn step(&mut self) {
+        let key = self.key();
+        let before = self.cell(&key);
+        match self.pick(100) {
+            0..50 => {
+                let mut after = before.clone();
+                after.accepted = Some(self.value());
+                self.replace(&key, &before, after);
+            }
+            50..60 => {
+                let mut after = before.clone();
+                after.promised = Stamp::new(self.now_us, 2);
+                self.replace(&key, &before, after);
+            }
+            60..70 => {
+                if let Copied::Taken(changed) = before.copy::<NodeRules>(&self.value()) {
+                    self.replace(&key, &before, changed);
+                }
+            }
+            70..78 => {
+                let mut rows = self.cells.lock(EPOCH.partition);
+                rows.forget(EPOCH, &[&key, &self.key(), &key], Stamp::ZERO).unwrap();
+            }
+            78..96 => {
+                let read = self.cells.lock(EPOCH.partition).read_on(EPOCH, self.now_us).unwrap();
+                assert_ne!(read, Read::Differing, "seed {}", self.seed);
+            }
+            96..98 => self.now_us += AGE_US / 7,
+            98 => self.rows.flush(),
+            _ if self.pick(4) > 0 => {
+                self.disk.cut_power(self.env.random_u64());
+                (self.rows, self.cells) = open(&self.env, &self.disk);
+            }
+            _ => while self.cells.lock(EPOCH.partition).clear(EPOCH, 90).unwrap() > 0 {},
+        }
+    }
+
+    fn since_us(&self) -> u64 {
+        self.cells.periods.compared_since(self.now_us)
+    }
+
+    /// What replicas compare, and what syncs look at.
+    fn asked(&self) -> [Summed; 2] {
+        let tombstones_since_us = self.since_us();
+        [Summed::Values { tombstones_since_us }, Summed::Everything]
+    }
+
+    fn kept(&self) -> Option<[Sum; 2]> {
+        let mut rows = self.cells.lock(EPOCH.partition);
+        let [values, everything] = self.asked().map(|summed| rows.sum(EPOCH, summed, ME, self.now_us));
+        Some([values?.value, everything?.value])
+    }
+
+    /// The same, made by reading everything at once.
+    fn read(&self) -> [Sum; 2] {
+        let range = self.cells.scan(EPOCH, b"", None, 1_000, usize::MAX).unwrap().value;
+        let (mut sums, mut apart) = (<[Sum; 2]>::default(), Tree::default());
+        for (key, cell) in range.cells {
+            let is_compared =
+                |held: &Accepted<Row>| held.content.live().is_some() || held.ballot.time >= self.since_us();
+            if cell.is_outbid() {
+                apart.add(&key, &[]);
+            }
+            let Some(held) = cell.accepted else { continue };
+            sums[1].add(&key, &held);
+            if is_compared(&held) {
+                sums[0].add(&key, &held);
+            }
+        }
+        sums[1].tree.set_apart(&apart, ME);
+        sums
+    }
+}
+
+#[test]
+fn whatever_happens_to_the_rows_what_is_kept_is_what_reading_them_comes_to() {
+    let mut compared = 0;
+    for seed in 0..8 {
+        compared += Simulation::run(seed, |simulation| async move {
+            let mut life = Life::begin(simulation.node("node").env(), seed);
+            let mut compared = 0;
+            for step in 0..1_000 {
+                life.step();
+                if let Some(kept) = life.kept() {
+                    assert_eq!(kept, life.read(), "seed {seed}, step {step}");
+                    compared += 1;
+                }
+            }
+            compared
+        });
+    }
+    assert!(compared > 4_000, "{compared}");
+}
+
+#[test]
+fn a_row_that_vanished_is_found_when_rows_are_read_anew() {
+    Simulation::run(1, |simulation| async move {
+        let life = Life::begin(simulation.node("node").env(), 1);
+        for number in 0..250 {
+            let after = Cell {
+                promised: Stamp::ZERO,
+                accepted: Some(life.value()),
+            };
+            life.replace(format!("row {number:03}").as_bytes(), &Cell::default(), after);
+        }
+        let read_all = |cells: &Cells| {
+            let read = || cells.lock(EPOCH.partition).read_on(EPOCH, life.now_us).unwrap();
+            std::iter::repeat_with(read).find(|read| *read != Read::Some)
+        };
+        assert_eq!([read_all(&life.cells), read_all(&life.cells)], [Some(Read::All); 2]);
+        // Somebody else changes them, without the lock.
+        let other = Cells::new(life.rows.clone(), life.cells.periods);
+        let mut keys = (0..250).map(|number| format!("row {number:03}").into_bytes());
+        let is_live = |key: &RowKey| {
+            life.cell(key)
+                .accepted
+                .is_some_and(|held| held.content.live().is_some())
+        };
+        let gone = keys.find(is_live).unwrap();
+        other
+            .lock(EPOCH.partition)
+            .forget(EPOCH, &[&gone], Stamp::ZERO)
+            .unwrap();
+        assert_eq!(read_all(&life.cells), Some(Read::Differing));
+        assert_eq!(life.kept().unwrap(), life.read());
+        assert_eq!(read_all(&life.cells), Some(Read::All));
+    });
+}

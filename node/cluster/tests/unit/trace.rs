@@ -1,0 +1,46 @@
+//! What is recorded, and what a trace says of the rest.
+
+use trellis_cluster::trace::recorder::{Recorder, frame};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::trace::Record;
+
+fn framed(record: &Record) -> Vec<u8> {
+    frame(Vec::new(), record)
+}
+
+#[test]
+fn what_finds_no_room_is_counted_and_told() {
+    let (each, fit) = (framed(&Record::Lost(1)).len(), 100);
+    let recorder = Recorder::new(NodeId(1), 7, fit * each, 100);
+    for _ in 0..=fit + 5 {
+        recorder.record(&Record::Lost(1));
+    }
+    let fitting = framed(&Record::Lost(1)).repeat(fit + 1);
+    assert_eq!(recorder.take(), [fitting, framed(&Record::Lost(5))].concat());
+    recorder.close();
+    recorder.record(&Record::Lost(1));
+    assert_eq!(recorder.take(), framed(&Record::Closed));
+}
+
+#[test]
+fn a_trace_goes_on_with_what_is_known_behind_what_is_missing() {
+    let recorder = Recorder::new(NodeId(1), 7, 0, 100);
+    assert_eq!(recorder.going_on(vec![9], 0), vec![9]);
+    recorder.go_on_with(|| Some(Record::Closed));
+    assert_eq!(
+        recorder.going_on(vec![9], 0),
+        [vec![9], framed(&Record::Closed)].concat()
+    );
+    let both = [framed(&Record::Lost(3)), framed(&Record::Closed)].concat();
+    assert_eq!(recorder.going_on(Vec::new(), 3), both);
+}
+
+#[test]
+fn the_share_of_rows_is_about_what_was_said() {
+    let wanted = |percent| {
+        let recorder = Recorder::new(NodeId(1), 7, 0, percent);
+        (0..10_000_u32).filter(|key| recorder.wants(&key.to_be_bytes())).count()
+    };
+    assert!((1_800..2_200).contains(&wanted(20)), "{}", wanted(20));
+    assert_eq!(wanted(100), 10_000);
+}

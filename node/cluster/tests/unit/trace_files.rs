@@ -1,0 +1,131 @@
+//! Tests of `trace::files`.
+
+use proptest::prelude::{any, prop_assert_eq, proptest};
+use std::fs::OpenOptions;
+use std::path::Path;
+use trellis_cluster::trace::files::{Parts, TraceFiles, TraceSettings, WAITING_MAX_BYTES, name, number};
+use trellis_cluster::trace::recorder::Recorder;
+use trellis_spec::layout::{LayoutVersion, Partition};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::trace::Record;
+
+fn settings(folder: &Path, max_bytes: u64) -> TraceSettings {
+    TraceSettings {
+        folder: folder.to_owned(),
+        max_bytes,
+        percent: 100,
+    }
+}
+
+fn sizes(folder: &Path) -> Vec<(String, u64)> {
+    let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
+    let size = |entry: std::fs::DirEntry| {
+        let name = entry.file_name().into_string().unwrap();
+        (name, entry.metadata().unwrap().len())
+    };
+    let mut sizes: Vec<(String, u64)> = entries.map(size).collect();
+    sizes.sort();
+    sizes
+}
+
+proptest! {
+    #[test]
+    fn a_part_is_known_by_its_name((node, other, part) in any::<(u64, u64, u64)>()) {
+        let path = Path::new("traces").join(name(NodeId(node), part));
+        prop_assert_eq!(number(&path, NodeId(node)), Some(part));
+        prop_assert_eq!(number(&path, NodeId(other)), Some(part).filter(|_| other == node));
+    }
+}
+
+#[test]
+fn the_oldest_parts_make_room_and_lives_are_numbered_on() {
+    let home = tempfile::tempdir().unwrap();
+    let settings = settings(home.path(), 4096);
+    for life in 0..2 {
+        let recorder = Recorder::new(NodeId(0xabc), life, WAITING_MAX_BYTES, 100);
+        let mut parts = Parts::open(recorder.clone(), &settings).unwrap();
+        for _ in 0..60 {
+            (0..10).for_each(|_| recorder.record(&Record::Lost(300)));
+            parts.write(&recorder.take()).unwrap();
+        }
+        let files = sizes(home.path());
+        assert!(files.iter().map(|(_, length)| length).sum::<u64>() <= 4096, "{files:?}");
+        assert!(files.len() > 4 && files[0].0 > name(NodeId(0xabc), 1), "{files:?}");
+    }
+}
+
+fn framed(record: &Record) -> Vec<u8> {
+    let recorder = Recorder::new(NodeId(1), 0, WAITING_MAX_BYTES, 100);
+    recorder.record(record);
+    recorder.take()
+}
+
+/// A record that takes this much.
+fn copied(length: usize) -> Record {
+    Record::Copied {
+        partition: Partition(1),
+        entered: LayoutVersion(1),
+        key: vec![0; length],
+    }
+}
+
+#[test]
+fn behind_what_could_not_be_written_the_next_part_says_what_is_known() {
+    let home = tempfile::tempdir().unwrap();
+    let recorder = Recorder::new(NodeId(1), 9, WAITING_MAX_BYTES, 100);
+    recorder.go_on_with(|| Some(copied(9)));
+    let mut parts = Parts::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
+    for lost in 1..=2 {
+        let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
+        parts.open = Some((full, 0));
+        recorder.record(&Record::Closed);
+        assert!(parts.write_some());
+        assert!(parts.open.is_none() && parts.lost == lost);
+    }
+    recorder.record(&Record::Closed);
+    parts.write_some();
+    let written = std::fs::read(home.path().join(name(NodeId(1), 2))).unwrap();
+    let behind = [Record::Lost(2), copied(9), Record::Closed].map(|record| framed(&record));
+    assert_eq!(written, [recorder.opening(1), behind.concat()].concat());
+    assert_eq!(parts.lost, 0);
+}
+
+#[test]
+fn behind_what_found_no_room_the_same_part_says_what_is_known() {
+    let home = tempfile::tempdir().unwrap();
+    let recorder = Recorder::new(NodeId(1), 9, 0, 100);
+    recorder.go_on_with(|| Some(copied(9)));
+    let mut parts = Parts::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
+    (0..3).for_each(|_| recorder.record(&Record::Closed));
+    parts.write_some();
+    let written = std::fs::read(home.path().join(name(NodeId(1), 1))).unwrap();
+    let behind = [Record::Closed, Record::Lost(2), copied(9)].map(|record| framed(&record));
+    assert_eq!(written, [recorder.opening(0), behind.concat()].concat());
+}
+
+#[test]
+fn a_part_whose_opening_is_longer_than_parts_are_holds_as_much_as_others() {
+    let home = tempfile::tempdir().unwrap();
+    let recorder = Recorder::new(NodeId(1), 9, WAITING_MAX_BYTES, 100);
+    recorder.go_on_with(|| Some(copied(1024)));
+    let mut parts = Parts::open(recorder, &settings(home.path(), 4096)).unwrap();
+    parts.begin().unwrap();
+    (0..10).for_each(|_| parts.write(&framed(&copied(9))).unwrap());
+    assert_eq!(parts.part, 2, "{:?}", sizes(home.path()));
+}
+
+#[test]
+fn what_was_recorded_is_in_the_file_when_the_trace_is_closed() {
+    let home = tempfile::tempdir().unwrap();
+    let files = TraceFiles::start(NodeId(1), 9, &settings(home.path(), 1 << 20)).unwrap();
+    let recorder = files.recorder();
+    recorder.record(&Record::Lost(3));
+    files.close();
+    let written = std::fs::read(home.path().join(name(NodeId(1), 1))).unwrap();
+    assert!(written.starts_with(&recorder.opening(0)));
+    assert_eq!(written.len(), recorder.opening(0).len() + 2 * 4 + 2 + 1);
+    // Without its end if the node did not stop in order.
+    drop(TraceFiles::start(NodeId(1), 9, &settings(home.path(), 1 << 20)).unwrap());
+    let written = std::fs::read(home.path().join(name(NodeId(1), 2))).unwrap();
+    assert_eq!(written, recorder.opening(0));
+}

@@ -1,0 +1,102 @@
+//! Reading a configuration from a file and from environment variables.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, Deserializer};
+use trellis_env::text;
+
+use crate::variables::{self, Overlay, Variables};
+use crate::{Config, ConfigError, listen, renamed, web};
+
+/// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections are here.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct ConfigFile {
+    /// All sections but those below.
+    pub node: Config,
+    /// The K2V API.
+    pub k2v: K2vConfig,
+}
+
+/// The sections of [`ConfigFile`] that are not in [`Config`]. The keys of both types get their variables automatically.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Sections {
+    k2v: K2vConfig,
+}
+
+/// The K2V API. It uses the region, limits, access log and certificates of S3.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct K2vConfig {
+    /// The address of the K2V port, which is disabled if unset.
+    #[serde(deserialize_with = "listen::deserialize_optional")]
+    pub listen: Option<SocketAddr>,
+}
+
+impl ConfigFile {
+    /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative paths
+    /// in the file are resolved against its directory.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let bytes = std::fs::read(path).map_err(|source| ConfigError::Io {
+            path: path.to_owned(),
+            source,
+        })?;
+        let text = text::decode(&bytes).map_err(|problem| ConfigError::Toml {
+            path: path.to_owned(),
+            problem,
+        })?;
+        let mut file = Self::parse_with(Some(&text), path, &Variables::of_process())?;
+        file.node.resolve_paths(path.parent().unwrap_or(Path::new("")));
+        Ok(file)
+    }
+
+    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name for error messages.
+    pub fn load_optional(path: Option<&Path>) -> Result<(Self, &Path), ConfigError> {
+        let name = path.unwrap_or(Path::new("the environment"));
+        let file = match path {
+            Some(path) => Self::load(path)?,
+            None => Self::parse_with(None, name, &Variables::of_process())?,
+        };
+        Ok((file, name))
+    }
+
+    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
+        Self::parse_with(Some(text), path, &Variables::default())
+    }
+
+    /// Validates the text of a file, if there is one, together with the variables.
+    pub(crate) fn parse_with(text: Option<&str>, path: &Path, variables: &Variables) -> Result<Self, ConfigError> {
+        let overlay = Overlay::new(variables)?;
+        let (has_file, text) = (text.is_some(), text.unwrap_or_default());
+        let in_file = |mut error: toml::de::Error| {
+            error.set_input(Some(text));
+            ConfigError::Toml {
+                path: path.to_owned(),
+                problem: renamed::without_former_names(&text::toml_problem(text, &error)),
+            }
+        };
+        let mut table = DeTable::parse(text).map_err(in_file)?;
+        overlay.apply(table.get_mut())?;
+        let file = Self::from_table(table);
+        let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| in_file(error)))?;
+        let checked = web::normalize_domains(&mut file.node).and_then(|()| file.node.check());
+        checked.map_err(|value| match overlay.variable_of(&value.key) {
+            Some(name) => variables::invalid(name, value.problem),
+            None => value.into_error(path),
+        })?;
+        Ok(file)
+    }
+
+    fn from_table(mut table: Spanned<DeTable<'_>>) -> Result<Self, toml::de::Error> {
+        let sections = variables::section_names().filter_map(|name| table.get_mut().remove_entry(name));
+        let sections: DeTable<'_> = sections.collect();
+        let Sections { k2v } = Sections::deserialize(Deserializer::from(Spanned::new(table.span(), sections)))?;
+        let node = Config::deserialize(Deserializer::from(table))?;
+        Ok(ConfigFile { node, k2v })
+    }
+}

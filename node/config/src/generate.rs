@@ -1,0 +1,403 @@
+//! Writes the files of a cluster whose nodes run in processes of their own on one machine, or on machines of their own.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_may_generate_secret, check_no_node};
+use trellis_env::Env;
+use trellis_env::advice::advice;
+use trellis_env::ownership::create_folders;
+use trellis_env::secret_file::{self, SecretFileError};
+use trellis_s3api::bucket::{AccessKey, Secret};
+use trellis_s3api::object::hex;
+use trellis_store::NewKey;
+
+use crate::kept_layout::quoted;
+use crate::{credentials, partitions};
+
+const SECRET_FILE: &str = "cluster.secret";
+const CREDENTIALS_FILE: &str = "credentials.env";
+const ENDPOINTS_FILE: &str = "endpoints.txt";
+/// The K2V URL of each node, one per line.
+pub const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
+const REPLICATION_FACTOR: u16 = 3;
+const REGION: &str = "us-east-1";
+
+/// A cluster to be.
+#[derive(Debug, Clone)]
+pub struct Generation {
+    /// How many nodes.
+    pub nodes: u16,
+    /// Where their files go.
+    pub folder: PathBuf,
+    /// Where the first node serves S3; the others on the ports above.
+    pub s3: SocketAddr,
+    /// Where the first node listens for the others, which listen on the ports above; nothing means above those for S3.
+    pub links: Option<SocketAddr>,
+    /// Where the first node has its console, the others on the ports above; nothing means nowhere.
+    pub admin: Option<SocketAddr>,
+}
+
+/// A cluster to be whose nodes have machines, or containers, of their own. All listen on the same ports.
+#[derive(Debug, Clone)]
+pub struct HostsGeneration {
+    /// Under which name or address the others and clients find each machine.
+    pub hosts: Vec<String>,
+    /// Where the files go: those of all.
+    pub folder: PathBuf,
+    /// Where each serves S3.
+    pub s3: SocketAddr,
+    /// Where each listens for the others.
+    pub links: SocketAddr,
+}
+
+/// What was written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Generated {
+    /// One configuration for each node.
+    pub configs: Vec<PathBuf>,
+    /// One S3 URL for each node.
+    pub endpoints: Vec<String>,
+    /// An access key that the cluster creates at its first start.
+    pub credentials: PathBuf,
+}
+
+/// Why not everything was written.
+#[derive(Debug, thiserror::Error)]
+pub enum GenerateError {
+    /// Something lies where a file should go; nothing was changed.
+    #[error("{0} already exists and will not be overwritten; choose another file or directory")]
+    Exists(PathBuf),
+    /// The ports would be too high; nothing was changed.
+    #[error("cannot use {count} consecutive ports starting at {first}; choose another first port")]
+    Ports {
+        /// How many are needed.
+        count: u16,
+        /// The first port.
+        first: u16,
+    },
+    /// The folder cannot be made; nothing was changed.
+    #[error("cannot create {folder}: {source}{}", advice(source))]
+    Folder {
+        /// The folder.
+        folder: PathBuf,
+        /// What the operating system said.
+        source: std::io::Error,
+    },
+    /// A data folder cannot be made; other files may have been.
+    #[error(transparent)]
+    Node(#[from] FolderError),
+    /// A file cannot be written; others may have been.
+    #[error(transparent)]
+    File(#[from] SecretFileError),
+}
+
+/// One node to be.
+#[derive(Debug)]
+struct Planned {
+    name: String,
+    id: NodeName,
+    place: PlannedNode,
+}
+
+/// Where it will be.
+#[derive(Debug)]
+struct PlannedNode {
+    s3: SocketAddr,
+    links: SocketAddr,
+    admin: Option<SocketAddr>,
+    k2v: Option<SocketAddr>,
+    zone: String,
+    /// Where the others dial it.
+    address: String,
+}
+
+/// Writes everything that the nodes need, and makes their data folders.
+pub fn generate(env: &Env, wanted: &Generation) -> Result<Generated, GenerateError> {
+    generate_with(env, wanted, None, None)
+}
+
+/// Like [`generate`], with the K2V address of the first node. The other nodes use the following ports. The number of
+/// partitions defaults to the recommended one.
+pub fn generate_with(
+    env: &Env,
+    wanted: &Generation,
+    k2v: Option<SocketAddr>,
+    partitions: Option<u32>,
+) -> Result<Generated, GenerateError> {
+    let s3 = neighbours(wanted.s3, wanted.nodes)?;
+    let links = match wanted.links {
+        Some(first) => neighbours(first, wanted.nodes)?,
+        None => neighbours(wanted.s3, wanted.nodes.saturating_mul(2))?.split_off(s3.len()),
+    };
+    let endpoints = s3.iter().map(|address| format!("http://{address}")).collect();
+    let optional = |first: Option<SocketAddr>| first.map_or(Ok(Vec::new()), |first| neighbours(first, wanted.nodes));
+    let (mut admin, mut k2v) = (optional(wanted.admin)?.into_iter(), optional(k2v)?.into_iter());
+    let places = (1..).zip(s3.into_iter().zip(links));
+    let places = places.map(|(number, (s3, links))| PlannedNode {
+        s3,
+        links,
+        admin: admin.next(),
+        k2v: k2v.next(),
+        zone: format!("zone-{number}"),
+        address: links.to_string(),
+    });
+    write(env, &wanted.folder, endpoints, places.collect(), partitions)
+}
+
+/// The same for nodes on machines of their own, each in a zone of its name.
+pub fn generate_for_hosts(env: &Env, wanted: &HostsGeneration) -> Result<Generated, GenerateError> {
+    generate_for_hosts_with(env, wanted, None)
+}
+
+/// Like [`generate_for_hosts`], with a number of partitions instead of the recommended one.
+pub fn generate_for_hosts_with(
+    env: &Env,
+    wanted: &HostsGeneration,
+    partitions: Option<u32>,
+) -> Result<Generated, GenerateError> {
+    let HostsGeneration {
+        hosts,
+        folder,
+        s3,
+        links,
+    } = wanted;
+    let at = |host: &String, port: u16| match host.parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{host}:{port}"),
+    };
+    let endpoints = hosts.iter().map(|host| format!("http://{}", at(host, s3.port())));
+    let places = hosts.iter().map(|host| PlannedNode {
+        s3: *s3,
+        links: *links,
+        admin: None,
+        k2v: None,
+        zone: host.clone(),
+        address: at(host, links.port()),
+    });
+    write(env, folder, endpoints.collect(), places.collect(), partitions)
+}
+
+fn write(
+    env: &Env,
+    folder: &Path,
+    endpoints: Vec<String>,
+    places: Vec<PlannedNode>,
+    partitions: Option<u32>,
+) -> Result<Generated, GenerateError> {
+    check_no_node(folder)?;
+    create_folders(folder).map_err(|source| GenerateError::Folder {
+        folder: folder.to_owned(),
+        source,
+    })?;
+    let secret = folder.join(SECRET_FILE);
+    if !secret.exists() {
+        (1..=places.len()).try_for_each(|number| check_may_generate_secret(&folder.join(format!("node-{number}"))))?;
+    }
+    write_cluster_secret(env, &secret)?;
+    let credentials = folder.join(CREDENTIALS_FILE);
+    let first = endpoints.first().map_or("", String::as_str);
+    credentials::write(&credentials, &random_key(env), first, REGION)?;
+    secret_file::write_public(&folder.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
+    let k2v = places.iter().filter_map(|place| place.k2v);
+    let k2v: Vec<String> = k2v.map(|address| format!("http://{address}\n")).collect();
+    if !k2v.is_empty() {
+        secret_file::write_public(&folder.join(K2V_ENDPOINTS_FILE), &k2v.concat())?;
+    }
+    let mut nodes = Vec::new();
+    for (number, place) in (1..).zip(places) {
+        let name = format!("node-{number}");
+        let id = NodeFolder::open_or_create(&folder.join(&name), env)?.name();
+        nodes.push(Planned { name, id, place });
+    }
+    let partitions = partitions.unwrap_or_else(|| partitions::recommended(nodes.len()));
+    let mut configs = Vec::new();
+    for node in &nodes {
+        let path = folder.join(format!("{}.toml", node.name));
+        secret_file::write_public(&path, &config_text(node, &nodes, partitions))?;
+        configs.push(path);
+    }
+    Ok(Generated {
+        configs,
+        endpoints,
+        credentials,
+    })
+}
+
+/// Writes a new cluster secret; never over an old one.
+pub fn write_cluster_secret(env: &Env, path: &Path) -> Result<(), GenerateError> {
+    if path.exists() {
+        return Err(GenerateError::Exists(path.to_owned()));
+    }
+    let mut secret = [0; 32];
+    env.random.fill(&mut secret);
+    Ok(secret_file::write(path, format!("{}\n", hex(&secret)).as_bytes())?)
+}
+
+pub(crate) fn random_key(env: &Env) -> NewKey {
+    let (mut id, mut secret) = ([0; 9], [0; 20]);
+    env.random.fill(&mut id);
+    env.random.fill(&mut secret);
+    NewKey {
+        id: AccessKey(format!("TK{}", hex(&id).to_uppercase())),
+        secret: Secret(hex(&secret)),
+    }
+}
+
+/// So many addresses with neighbouring ports.
+fn neighbours(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, GenerateError> {
+    let port = |above| first.port().checked_add(above).filter(|_| first.port() > 0);
+    let ports: Option<Vec<u16>> = (0..count).map(port).collect();
+    let ports = ports.ok_or(GenerateError::Ports {
+        count,
+        first: first.port(),
+    })?;
+    let address = |port| SocketAddr::new(first.ip(), port);
+    Ok(ports.into_iter().map(address).collect())
+}
+
+/// Only what differs from the defaults.
+fn config_text(node: &Planned, all: &[Planned], partitions: u32) -> String {
+    let count = u16::try_from(all.len()).unwrap_or(u16::MAX);
+    let replication_factor = count.min(REPLICATION_FACTOR);
+    let entry = |node: &Planned| {
+        format!(
+            "\n[[initial_layout.nodes]]\nid = \"{}\"\nzone = {}\ncapacity_bytes = 1_000_000_000_000\naddress = {}\n",
+            node.id,
+            quoted(&node.place.zone),
+            quoted(&node.place.address)
+        )
+    };
+    let partitions = match partitions {
+        partitions::DEFAULT => String::new(),
+        count => format!("partitions = {count}\n"),
+    };
+    let entries: String = all.iter().map(entry).collect();
+    let section = |name: &str, address: Option<SocketAddr>| {
+        let text = address.map(|address| format!("\n[{name}]\nlisten = \"{address}\"\n"));
+        text.unwrap_or_default()
+    };
+    format!(
+        "# Written by `trellis config generate`; deploy/trellis.example.toml explains every key.
+data_dir = \"{name}\"
+cluster_secret_file = \"{SECRET_FILE}\"
+first_access_key_file = \"{CREDENTIALS_FILE}\"
+
+[s3]
+listen = \"{s3}\"
+region = \"{REGION}\"
+
+[links]
+listen = \"{links}\"
+{admin}{k2v}
+# The same on all nodes.
+[initial_layout]
+replication_factor = {replication_factor}
+{partitions}{entries}",
+        name = node.name,
+        s3 = node.place.s3,
+        links = node.place.links,
+        admin = section("admin", node.place.admin),
+        k2v = section("k2v", node.place.k2v),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
+    use trellis_link::PeerId;
+
+    use super::*;
+    use crate::{AdminListen, Config, ConfigFile};
+
+    fn planned() -> impl Strategy<Value = Planned> {
+        let ports = [1..=u16::MAX, 1..=u16::MAX, 1..=u16::MAX];
+        let any = (any::<([u8; 32], [u8; 16], IpAddr)>(), ports);
+        any.prop_map(|((key, disk, ip), [s3, links, admin])| Planned {
+            name: format!("node-{links}"),
+            id: NodeName { key: PeerId(key), disk },
+            place: PlannedNode {
+                s3: SocketAddr::new(ip, s3),
+                links: SocketAddr::new(ip, links),
+                admin: (admin % 2 == 0).then(|| SocketAddr::new(ip, admin)),
+                k2v: (admin % 3 == 0).then(|| SocketAddr::new(ip, admin)),
+                zone: format!("zone-{s3}"),
+                address: SocketAddr::new(ip, links).to_string(),
+            },
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn whatever_nodes_there_are_their_configurations_say_so(all in vec(planned(), 1..12), power in 7..11_u32) {
+            for node in &all {
+                let file = ConfigFile::parse(&config_text(node, &all, 1 << power), Path::new("/cluster/node.toml")).unwrap();
+                prop_assert_eq!(file.k2v.listen, node.place.k2v);
+                let config = file.node;
+                prop_assert_eq!(config.initial_layout.partitions, 1 << power);
+                prop_assert_eq!(&config.data_folder, Path::new(&node.name));
+                prop_assert_eq!((config.s3.listen, config.links.listen), (node.place.s3, node.place.links));
+                prop_assert_eq!(config.admin.listen, node.place.admin.map(AdminListen::At));
+                let named = config.initial_layout.nodes.iter().map(|node| (node.id, node.address.clone()));
+                let planned = all.iter().map(|node| (node.id, node.place.address.clone()));
+                prop_assert_eq!(named.collect::<Vec<_>>(), planned.collect::<Vec<_>>());
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn nodes_on_machines_of_their_own_dial_each_other_by_name() {
+        let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+        let wanted = HostsGeneration {
+            hosts: ["garden", "192.0.2.7", "2001:db8::1"].map(str::to_owned).into(),
+            folder: home.path().join("cluster"),
+            s3: "0.0.0.0:3900".parse().unwrap(),
+            links: "0.0.0.0:3901".parse().unwrap(),
+        };
+        let generated = generate_for_hosts(&env, &wanted).unwrap();
+        assert_eq!(generated.endpoints[2], "http://[2001:db8::1]:3900");
+        let config = Config::load(&generated.configs[1]).unwrap();
+        let nodes = config.initial_layout.nodes.iter();
+        let addresses: Vec<&str> = nodes.map(|node| node.address.as_str()).collect();
+        assert_eq!(addresses, ["garden:3901", "192.0.2.7:3901", "[2001:db8::1]:3901"]);
+        assert_eq!((config.s3.listen, config.links.listen), (wanted.s3, wanted.links));
+    }
+
+    #[tokio::test]
+    async fn what_is_generated_can_be_loaded_and_is_never_overwritten() {
+        let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+        let wanted = Generation {
+            nodes: 4,
+            folder: home.path().join("cluster"),
+            s3: "127.0.0.1:3900".parse().unwrap(),
+            links: None,
+            admin: Some("127.0.0.1:4000".parse().unwrap()),
+        };
+        let generated = generate(&env, &wanted).unwrap();
+        assert_eq!(generated.endpoints[3], "http://127.0.0.1:3903");
+        let configs: Vec<Config> = generated
+            .configs
+            .iter()
+            .map(|path| Config::load(path).unwrap())
+            .collect();
+        for (config, path) in configs.iter().zip(&generated.configs) {
+            assert_eq!(config.initial_layout, configs[0].initial_layout);
+            let name = NodeFolder::open(&config.data_folder).unwrap().name();
+            assert!(config.initial_layout.nodes.iter().any(|node| node.id == name));
+            config.cluster_secret(path).unwrap();
+        }
+        assert_eq!(configs[0].links.listen, "127.0.0.1:3904".parse().unwrap());
+        let admin = AdminListen::At("127.0.0.1:4001".parse().unwrap());
+        assert_eq!(configs[1].admin.listen, Some(admin));
+        assert!(matches!(generate(&env, &wanted), Err(GenerateError::Exists(_))));
+        let high = Generation {
+            s3: "127.0.0.1:65533".parse().unwrap(),
+            folder: home.path().join("high"),
+            ..wanted
+        };
+        assert!(matches!(generate(&env, &high), Err(GenerateError::Ports { .. })));
+        assert!(!home.path().join("high").exists());
+    }
+}

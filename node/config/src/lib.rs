@@ -1,0 +1,410 @@
+//! The configuration file of a production node.
+//!
+//! Every limit and timeout has a name with its unit in it, a default, and a line in `deploy/trellis.example.toml`. A key
+//! that is not known is an error that names it and its line: a misspelt limit must not silently be the default.
+//!
+//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+
+pub(crate) mod access_log;
+pub(crate) mod address;
+mod admin;
+pub mod credentials;
+mod encryption;
+mod error;
+mod file;
+pub mod generate;
+mod initial_layout;
+pub mod kept_layout;
+mod limits;
+mod listen;
+pub mod membership;
+pub mod partitions;
+mod redundancy;
+mod renamed;
+#[cfg(feature = "schema")]
+mod schema;
+pub mod settings;
+pub mod variables;
+pub mod web;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::Limits;
+use trellis_cluster::events::WebhookConfig;
+use trellis_cluster::trace::{TRACE_MAX_BYTES, TRACE_PERCENT, TraceSettings};
+use trellis_env::logging::{self, LogFormat};
+use trellis_link::{ClusterSecret, Timing};
+use trellis_s3api::access::rate::{Rate, Rates};
+use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::network::Network;
+use trellis_s3api::proxy::{Proxies, ProxyHeader};
+use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
+use trellis_store::NewKey;
+
+use crate::access_log::AccessLog;
+use address::is_address;
+pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
+pub use encryption::{DefaultEncryption, EncryptionConfig};
+pub use error::ConfigError;
+pub(crate) use error::{BadValue, bad};
+pub use file::{ConfigFile, K2vConfig};
+pub(crate) use generate::random_key;
+pub use generate::{
+    GenerateError, Generated, Generation, HostsGeneration, generate, generate_for_hosts, write_cluster_secret,
+};
+pub use generate::{K2V_ENDPOINTS_FILE, generate_for_hosts_with, generate_with};
+pub use initial_layout::{InitialLayout, LayoutNode};
+pub use listen::{NotAnAddress, parse_listen};
+pub use redundancy::{NotARedundancy, Redundancy};
+use settings::Settings;
+use variables::Variables;
+pub use web::{CertificateConfig, WebsiteConfig};
+
+/// The environment variable that can hold the cluster secret.
+pub const SECRET_VARIABLE: &str = "TRELLIS_CLUSTER_SECRET";
+
+/// The configuration of one node.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Config {
+    /// Where the node keeps everything.
+    #[serde(rename = "data_dir", alias = "data_folder")]
+    pub data_folder: PathBuf,
+    /// The file with what all nodes of the cluster know; may come from the environment instead.
+    pub cluster_secret_file: Option<PathBuf>,
+    /// A file of credentials for an access key that is created when the cluster runs for the first time.
+    pub first_access_key_file: Option<PathBuf>,
+    /// The folder of a trace of what this node does; without it, nothing is recorded.
+    pub trace: Option<PathBuf>,
+    /// What the trace may take.
+    #[serde(default = "trace_max_bytes")]
+    pub trace_max_bytes: u64,
+    /// How many of a hundred rows it is about.
+    #[serde(default = "trace_percent")]
+    pub trace_percent: u8,
+    /// The S3 front door.
+    #[serde(default)]
+    pub s3: S3Config,
+    /// How objects are encrypted.
+    #[serde(default)]
+    pub encryption: EncryptionConfig,
+    /// Buckets as websites.
+    #[serde(default)]
+    pub website: WebsiteConfig,
+    /// Certificates for S3 and websites, chosen by the name that a client asks for; without any, both speak plain HTTP.
+    #[serde(default)]
+    pub certificate: Vec<CertificateConfig>,
+    /// The console and the admin API.
+    #[serde(default)]
+    pub admin: AdminConfig,
+    /// Numbers for Prometheus.
+    #[serde(default)]
+    pub metrics: MetricsConfig,
+    /// Who can be told of changes of objects.
+    #[serde(default)]
+    pub webhook: Vec<WebhookConfig>,
+    /// The links between nodes.
+    #[serde(default)]
+    pub links: LinksConfig,
+    /// The log.
+    #[serde(default)]
+    pub log: LogConfig,
+    /// Limits of requests.
+    #[serde(default)]
+    pub limits: Limits,
+    /// The disk.
+    #[serde(default)]
+    pub storage: RowsConfig,
+    /// How blocks lie on disk.
+    #[serde(default)]
+    pub blocks: BlocksConfig,
+    /// Folders for blocks, each on a disk of its own; without any, they are in the data folder.
+    #[serde(default, rename = "block_dir", alias = "block_folder")]
+    pub block_folder: Vec<BlockFolderConfig>,
+    /// The layout that the cluster begins with.
+    pub initial_layout: InitialLayout,
+}
+
+/// The S3 front door.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct S3Config {
+    /// Where clients dial. By default only from this machine, because it speaks plain HTTP unless there is a certificate.
+    #[serde(deserialize_with = "listen::deserialize")]
+    pub listen: SocketAddr,
+    /// The region that requests must be signed for.
+    pub region: String,
+    /// The domain in front of which bucket names may stand; path style always works.
+    pub domain: Option<String>,
+    /// Where people reach S3, if that is not where the node listens: links that the console makes begin so.
+    pub public_url: Option<String>,
+    /// Where proxies are that are believed when they say who the client is.
+    pub trusted_proxies: Vec<Network>,
+    /// The header in which they say it.
+    pub proxy_header: ProxyHeader,
+    /// The largest request head.
+    pub header_max_bytes: usize,
+    /// The largest XML document.
+    pub xml_max_bytes: u64,
+    /// How long a request head may take to arrive.
+    pub header_read_timeout_ms: u64,
+    /// How long a client may send nothing in the middle of a body.
+    pub body_idle_timeout_ms: u64,
+    /// How long a connection may stay open between two requests.
+    pub idle_timeout_ms: u64,
+    /// How long a node that is to stop serves on, while `/health` says already that it does not.
+    pub shutdown_delay_ms: u64,
+    /// How long open requests may take to end when the node stops.
+    pub shutdown_grace_ms: u64,
+    /// How many keys of one DeleteObjects request are deleted at the same time.
+    pub delete_parallelism: usize,
+    /// How many requests an access key may send in a second, unless it has a limit of its own; 0: any number.
+    pub key_requests_per_s: u64,
+    /// The same of the bytes of bodies.
+    pub key_bytes_per_s: u64,
+    /// Whether and how each request is written to the standard output.
+    pub access_log: AccessLog,
+}
+
+/// Numbers for Prometheus.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MetricsConfig {
+    /// Where Prometheus asks for them; without it, nowhere.
+    #[serde(deserialize_with = "listen::deserialize_optional")]
+    pub listen: Option<SocketAddr>,
+    /// Whether it speaks TLS there, with the certificates for S3.
+    pub tls: bool,
+}
+
+/// The links between nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LinksConfig {
+    /// Where other nodes dial this one.
+    #[serde(deserialize_with = "listen::deserialize")]
+    pub listen: SocketAddr,
+    /// Where other nodes are to dial this one, host and port, if that differs from what they are told otherwise: its
+    /// address in `initial_layout`, then where it listens, or from where they see it come.
+    pub advertise: Option<String>,
+    /// Their times.
+    pub timing: Timing,
+}
+
+/// The log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LogConfig {
+    /// What is logged.
+    pub filter: String,
+    /// How its lines look.
+    pub format: LogFormat,
+}
+
+impl Config {
+    /// The folders whose disks hold what the node stores.
+    #[doc(hidden)]
+    pub fn disks(&self) -> Vec<&Path> {
+        match self.block_folder.as_slice() {
+            [] => vec![&self.data_folder],
+            folders => folders.iter().map(|folder| folder.path.as_path()).collect(),
+        }
+    }
+
+    /// Reads and validates a configuration, as [`ConfigFile::load`] does.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        ConfigFile::load(path).map(|file| file.node)
+    }
+
+    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
+        ConfigFile::parse(text, path).map(|file| file.node)
+    }
+
+    fn resolve_paths(&mut self, folder: &Path) {
+        self.data_folder = folder.join(&self.data_folder);
+        let optional = [
+            &mut self.cluster_secret_file,
+            &mut self.first_access_key_file,
+            &mut self.trace,
+        ];
+        for path in optional.into_iter().flatten() {
+            *path = folder.join(&*path);
+        }
+        for certificate in &mut self.certificate {
+            certificate.start_at(folder);
+        }
+        self.webhook.iter_mut().for_each(|webhook| webhook.start_at(folder));
+        for block_folder in &mut self.block_folder {
+            block_folder.path = folder.join(&block_folder.path);
+        }
+    }
+
+    fn check(&self) -> Result<(), BadValue> {
+        limits::check(self)?;
+        logging::check(&self.log.filter).map_err(|error| bad("log.filter", error))?;
+        let offers_room = |folder: &BlockFolderConfig| folder.capacity.0 > 0;
+        if !self.block_folder.is_empty() && !self.block_folder.iter().any(offers_room) {
+            return Err(bad(
+                "block_dir.capacity",
+                "is 0 for every directory; at least one must accept blocks",
+            ));
+        }
+        if self.s3.region.is_empty() {
+            return Err(bad(
+                "s3.region",
+                "must not be empty; us-east-1 is what most clients expect",
+            ));
+        }
+        if let Some(url) = self.s3.public_url.as_deref().filter(|url| !web::is_site(url)) {
+            let problem = format!("{url:?} is not a URL such as \"https://s3.example.org\"");
+            return Err(bad("s3.public_url", problem));
+        }
+        if self.metrics.tls && self.certificate.is_empty() {
+            return Err(bad("metrics.tls", "requires a [[certificate]], but none is configured"));
+        }
+        for (place, webhook) in self.webhook.iter().enumerate() {
+            webhook.check().map_err(|problem| bad("webhook", problem))?;
+            if self.webhook[..place].iter().any(|other| other.name == webhook.name) {
+                return Err(bad("webhook.name", format!("{} is defined twice", webhook.name)));
+            }
+        }
+        let advertised = self.links.advertise.as_deref();
+        if let Some(address) = advertised.filter(|address| !is_address(address)) {
+            let problem = format!("{address:?} is not host:port, such as \"garden.example.org:3901\"");
+            return Err(bad("links.advertise", problem));
+        }
+        self.initial_layout.layout().map(|_| ())
+    }
+
+    /// What all nodes of the cluster know; `path` is the configuration's, for errors.
+    pub fn cluster_secret(&self, path: &Path) -> Result<ClusterSecret, ConfigError> {
+        let path = path.to_owned();
+        let variables = Variables::of_process();
+        let variable = variables.text(SECRET_VARIABLE)?;
+        match (&self.cluster_secret_file, variable) {
+            (Some(_), Some(_)) => Err(ConfigError::Secrets { path, found: 2 }),
+            (None, None) => Err(ConfigError::Secrets { path, found: 0 }),
+            (None, Some(text)) => ClusterSecret::parse(text).ok_or(ConfigError::BadVariable),
+            (Some(file), None) => ClusterSecret::load(file)?.ok_or_else(|| ConfigError::NoFile {
+                path,
+                key: "cluster_secret_file",
+                file: file.clone(),
+            }),
+        }
+    }
+
+    /// The access key that is created when the cluster runs for the first time, if there is to be one.
+    pub fn first_access_key(&self, path: &Path) -> Result<Option<NewKey>, ConfigError> {
+        let Some(file) = &self.first_access_key_file else {
+            return Ok(None);
+        };
+        let missing = || ConfigError::NoFile {
+            path: path.to_owned(),
+            key: "first_access_key_file",
+            file: file.clone(),
+        };
+        Ok(Some(credentials::read(file)?.ok_or_else(missing)?))
+    }
+
+    /// How the node behaves.
+    pub fn settings(&self) -> Settings {
+        let s3 = &self.s3;
+        Settings {
+            limits: self.limits.clone(),
+            timing: self.links.timing,
+            rows: self.storage.clone(),
+            block_folders: self.block_folder.clone(),
+            blocks: self.blocks.clone(),
+            front: FrontDoorConfig {
+                region: s3.region.clone(),
+                domain: s3.domain.clone(),
+                proxies: Proxies {
+                    trusted: s3.trusted_proxies.clone(),
+                    header: s3.proxy_header,
+                },
+                header_max_bytes: s3.header_max_bytes,
+                xml_max_bytes: s3.xml_max_bytes,
+                header_read_timeout_ms: s3.header_read_timeout_ms,
+                body_idle_timeout_ms: s3.body_idle_timeout_ms,
+                idle_timeout_ms: s3.idle_timeout_ms,
+                shutdown_delay_ms: s3.shutdown_delay_ms,
+                shutdown_grace_ms: s3.shutdown_grace_ms,
+                delete_parallelism: s3.delete_parallelism,
+                rates: Arc::new(Rates::new(Rate {
+                    requests: Some(s3.key_requests_per_s),
+                    bytes: Some(s3.key_bytes_per_s),
+                })),
+                log_request: s3.access_log.open(),
+                default_encryption: self.encryption.default.0.clone(),
+                customer_keys_over_http: self.encryption.customer_keys_over_http,
+                ..FrontDoorConfig::default()
+            },
+            public_url: s3.public_url.clone(),
+            trace: self.trace.clone().map(|folder| TraceSettings {
+                folder,
+                max_bytes: self.trace_max_bytes,
+                percent: self.trace_percent,
+            }),
+            lifecycle_day_ms: None,
+            webhooks: self.webhook.clone(),
+        }
+    }
+}
+
+fn trace_percent() -> u8 {
+    TRACE_PERCENT
+}
+
+fn trace_max_bytes() -> u64 {
+    TRACE_MAX_BYTES
+}
+
+impl Default for S3Config {
+    fn default() -> Self {
+        let front = FrontDoorConfig::default();
+        S3Config {
+            listen: SocketAddr::from(([127, 0, 0, 1], 3900)),
+            region: front.region,
+            domain: front.domain,
+            public_url: None,
+            trusted_proxies: front.proxies.trusted,
+            proxy_header: front.proxies.header,
+            header_max_bytes: front.header_max_bytes,
+            xml_max_bytes: front.xml_max_bytes,
+            header_read_timeout_ms: front.header_read_timeout_ms,
+            body_idle_timeout_ms: front.body_idle_timeout_ms,
+            idle_timeout_ms: front.idle_timeout_ms,
+            shutdown_delay_ms: front.shutdown_delay_ms,
+            shutdown_grace_ms: front.shutdown_grace_ms,
+            delete_parallelism: front.delete_parallelism,
+            key_requests_per_s: 0,
+            key_bytes_per_s: 0,
+            access_log: AccessLog::default(),
+        }
+    }
+}
+
+impl Default for LinksConfig {
+    fn default() -> Self {
+        LinksConfig {
+            listen: SocketAddr::from(([0, 0, 0, 0], 3901)),
+            advertise: None,
+            timing: Timing::default(),
+        }
+    }
+}
+
+impl Default for LogConfig {
+    fn default() -> Self {
+        LogConfig {
+            filter: logging::DEFAULT_FILTER.to_owned(),
+            format: LogFormat::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

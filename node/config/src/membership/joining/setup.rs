@@ -1,0 +1,312 @@
+//! The files of a node that is made by one command: the same as those that people write themselves.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::stat;
+use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, has_run};
+use trellis_env::Env;
+use trellis_env::advice::advice;
+use trellis_env::ownership::{create_folders, follow};
+use trellis_env::secret_file::{self, SecretFileError};
+use trellis_link::ClusterSecret;
+use trellis_s3api::object::unhex;
+
+use super::{Newcomer, Welcome};
+use crate::kept_layout::{quoted, text, text_of};
+use crate::variables::{ACCESS_KEY_ID, Variables};
+use crate::{
+    AdminListen, ConfigError, ConfigFile, GenerateError, InitialLayout, LayoutNode, Redundancy, SECRET_VARIABLE,
+    credentials, partitions, random_key, write_cluster_secret,
+};
+
+const SECRET_FILE: &str = "cluster.secret";
+/// The access key that the cluster creates at its first start.
+pub const CREDENTIALS_FILE: &str = "credentials.env";
+const REGION: &str = "us-east-1";
+
+/// Where the files of a node go, and where it listens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Installation {
+    /// Its configuration. The cluster secret and the first access key lie beside it.
+    pub config: PathBuf,
+    /// Its data folder.
+    pub data: PathBuf,
+    /// Where it serves S3.
+    pub s3: SocketAddr,
+    /// Where it listens for other nodes.
+    pub links: SocketAddr,
+    /// Where those are to dial it, if that was said.
+    pub advertise: Option<String>,
+}
+
+/// The listeners of a new node besides those in [`Installation`]. Each keeps its default if it is unset.
+#[derive(Default)]
+pub struct OtherListeners {
+    pub admin: Option<AdminListen>,
+    pub metrics: Option<SocketAddr>,
+    pub website: Option<SocketAddr>,
+    pub k2v: Option<SocketAddr>,
+}
+
+/// Further inputs for the files of a new node.
+#[derive(Default)]
+pub struct SetupOptions {
+    pub listeners: OtherListeners,
+    /// A secret that is provided by a variable is not written to a file.
+    pub variables: Variables,
+}
+
+/// Why the files were not written.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    /// There is a configuration already.
+    #[error(
+        "{0} already exists and was not overwritten: start its node with `trellis server --config {0}`, or choose \
+         other paths with --config and --data"
+    )]
+    Exists(PathBuf),
+    /// Something of another node, or of an earlier try, is in the way.
+    #[error(
+        "{0} already exists and was not overwritten, because another node may need it: choose other paths with \
+         --config and --data, or move the file"
+    )]
+    Foreign(PathBuf),
+    /// A folder cannot be made.
+    #[error("cannot create {folder}: {source}{}", advice(source))]
+    Folder {
+        /// The folder.
+        folder: PathBuf,
+        /// What the operating system said.
+        source: std::io::Error,
+    },
+    /// The data folder cannot be used.
+    #[error(transparent)]
+    Data(#[from] FolderError),
+    /// The secret cannot be made.
+    #[error(transparent)]
+    Secret(#[from] GenerateError),
+    /// A file cannot be written.
+    #[error(transparent)]
+    File(#[from] SecretFileError),
+    /// The answer makes no sense.
+    #[error("the inviting node sent an invalid cluster secret: run the same version on both machines")]
+    NoSecret,
+    /// A variable is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The cluster has another secret than the variable.
+    #[error("{SECRET_VARIABLE} is not the secret of the cluster: correct or remove it, and join with a new invitation")]
+    OtherSecret,
+}
+
+impl Installation {
+    /// Refuses a place where a node is configured, or where files of another one lie.
+    pub fn check(&self) -> Result<(), SetupError> {
+        if self.config.exists() {
+            return Err(SetupError::Exists(self.config.clone()));
+        }
+        let others = [SECRET_FILE, CREDENTIALS_FILE].map(|file| self.beside(file));
+        match others.into_iter().find(|file| file.exists()) {
+            Some(file) => Err(SetupError::Foreign(file)),
+            None => Ok(()),
+        }
+    }
+
+    fn beside(&self, file: &str) -> PathBuf {
+        self.config.with_file_name(file)
+    }
+
+    /// Gives a secret that root wrote to the user that runs the node: the owner of the data folder.
+    fn hand_over(&self, secret: &Path) -> Result<(), SetupError> {
+        let file = File::open(secret).map_err(secret_file::failed(secret))?;
+        follow(file, || stat(&self.data));
+        Ok(())
+    }
+
+    /// The URL of S3 for clients. For a wildcard address, it uses the advertised host or the loopback interface.
+    pub fn endpoint(&self) -> String {
+        let advertised = self.advertise.as_deref().and_then(|address| address.rsplit_once(':'));
+        match (self.s3.ip().is_unspecified(), advertised) {
+            (false, _) => format!("http://{}", self.s3),
+            (true, Some((host, _))) => format!("http://{host}:{}", self.s3.port()),
+            (true, None) => format!("http://{}:{}", Ipv4Addr::LOCALHOST, self.s3.port()),
+        }
+    }
+
+    /// Validates the variables against the configuration of a one-node cluster, before an invitation is used or a file is
+    /// written. Returns the cluster secret if a variable provides it.
+    pub fn check_variables(
+        &self,
+        options: &SetupOptions,
+        node: &Newcomer,
+    ) -> Result<Option<ClusterSecret>, ConfigError> {
+        let node = Newcomer {
+            zone: "zone".to_owned(),
+            ..node.clone()
+        };
+        let layout = one_node_layout(&node, &self.links.to_string(), partitions::DEFAULT);
+        let text = self.config_text(options, "", REGION, false, &layout);
+        let config = ConfigFile::parse_with(Some(&text), &self.config, &options.variables)?.node;
+        let is_provided = options.variables.is_set(SECRET_VARIABLE);
+        is_provided.then(|| config.cluster_secret(&self.config)).transpose()
+    }
+
+    fn config_text(
+        &self,
+        options: &SetupOptions,
+        command: &str,
+        region: &str,
+        first_key: bool,
+        initial_layout: &str,
+    ) -> String {
+        let secret = match options.variables.is_set(SECRET_VARIABLE) {
+            true => format!("# The cluster secret comes from {SECRET_VARIABLE} or {SECRET_VARIABLE}_FILE."),
+            false => format!("cluster_secret_file = {}", quoted(SECRET_FILE)),
+        };
+        let path = |path: &Path| quoted(&path.to_string_lossy());
+        let first_key = match first_key {
+            true => format!("first_access_key_file = {}\n", quoted(CREDENTIALS_FILE)),
+            false => String::new(),
+        };
+        let advertise = self.advertise.as_deref();
+        let advertise = advertise.map_or_else(String::new, |to| format!("advertise = {}\n", quoted(to)));
+        format!(
+            "# Written by `{command}`; deploy/trellis.example.toml explains every key.
+data_dir = {data}
+{secret}
+{first_key}
+[s3]
+listen = \"{s3}\"
+region = {region}
+
+[links]
+listen = \"{links}\"
+{advertise}{listeners}
+# Must be identical on all nodes, and must never change.
+{initial_layout}",
+            data = path(&self.data),
+            s3 = self.s3,
+            region = quoted(region),
+            links = self.links,
+            listeners = options.listeners.tables(),
+        )
+    }
+}
+
+impl OtherListeners {
+    fn tables(&self) -> String {
+        let admin = self.admin.map(|admin| match admin {
+            AdminListen::Off => "off".to_owned(),
+            AdminListen::At(address) => address.to_string(),
+        });
+        let others = [("metrics", self.metrics), ("website", self.website), ("k2v", self.k2v)];
+        let others = others.map(|(table, address)| (table, address.map(|address| address.to_string())));
+        let all = [("admin", admin)].into_iter().chain(others);
+        all.filter_map(|(table, address)| Some(format!("\n[{table}]\nlisten = \"{}\"\n", address?)))
+            .collect()
+    }
+}
+
+fn make_folder_of(config: &Path) -> Result<(), SetupError> {
+    let folder = config.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = folder.unwrap_or(Path::new("."));
+    create_folders(folder).map_err(|source| SetupError::Folder {
+        folder: folder.to_owned(),
+        source,
+    })
+}
+
+/// Writes the files of a new cluster of one node, which others reach at `address`.
+pub fn begin_cluster(env: &Env, place: &Installation, node: &Newcomer, address: &str) -> Result<(), SetupError> {
+    begin_cluster_with(env, place, &SetupOptions::default(), node, address, partitions::DEFAULT)
+}
+
+/// Like [`begin_cluster`], with these options and this number of partitions.
+///
+/// If the node has run before, only its configuration is written again: it keeps its layout and keys, and needs its secret.
+pub fn begin_cluster_with(
+    env: &Env,
+    place: &Installation,
+    options: &SetupOptions,
+    node: &Newcomer,
+    address: &str,
+    partitions: u32,
+) -> Result<(), SetupError> {
+    place.check()?;
+    make_folder_of(&place.config)?;
+    if !options.variables.is_set(SECRET_VARIABLE) {
+        check_may_generate_secret(&place.data)?;
+        let secret = place.beside(SECRET_FILE);
+        write_cluster_secret(env, &secret)?;
+        place.hand_over(&secret)?;
+    }
+    let region = options.variables.value("TRELLIS_S3_REGION")?;
+    let region = region.as_deref().unwrap_or(REGION);
+    let is_new = !has_run(&place.data);
+    let generates_key = is_new && !options.variables.is_set(ACCESS_KEY_ID);
+    if generates_key {
+        let credentials = place.beside(CREDENTIALS_FILE);
+        credentials::write(&credentials, &random_key(env), &place.endpoint(), region)?;
+        place.hand_over(&credentials)?;
+    }
+    let kept = text_of(&place.data).filter(|_| !is_new);
+    let layout = kept.unwrap_or_else(|| one_node_layout(node, address, partitions));
+    let text = place.config_text(options, "trellis up", region, generates_key, &layout);
+    Ok(secret_file::write_public(&place.config, &text)?)
+}
+
+/// The `[initial_layout]` table of a new cluster.
+fn one_node_layout(node: &Newcomer, address: &str, partitions: u32) -> String {
+    let layout = InitialLayout {
+        replication_factor: 1,
+        zone_redundancy: Redundancy::default(),
+        partitions,
+        nodes: vec![LayoutNode {
+            id: node.id,
+            zone: node.zone.clone(),
+            capacity_bytes: node.capacity_bytes,
+            address: address.to_owned(),
+        }],
+    };
+    let layout = text(&layout);
+    layout
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(|line| format!("{line}\n"))
+        .collect()
+}
+
+/// Writes the files of a node that joins a cluster.
+pub fn begin_node(place: &Installation, welcome: &Welcome) -> Result<(), SetupError> {
+    begin_node_with(place, &SetupOptions::default(), welcome, None)
+}
+
+/// Like [`begin_node`], with these options. `provided` is the result of [`Installation::check_variables`].
+pub fn begin_node_with(
+    place: &Installation,
+    options: &SetupOptions,
+    welcome: &Welcome,
+    provided: Option<&ClusterSecret>,
+) -> Result<(), SetupError> {
+    place.check()?;
+    make_folder_of(&place.config)?;
+    let secret = unhex::<32>(&welcome.cluster_secret).ok_or(SetupError::NoSecret)?;
+    match provided {
+        Some(provided) if *provided.bytes() != secret => return Err(SetupError::OtherSecret),
+        Some(_) => {}
+        None => {
+            let file = place.beside(SECRET_FILE);
+            secret_file::write(&file, format!("{}\n", welcome.cluster_secret).as_bytes())?;
+            place.hand_over(&file)?;
+        }
+    }
+    let text = place.config_text(options, "trellis join", &welcome.region, false, &welcome.initial_layout);
+    Ok(secret_file::write_public(&place.config, &text)?)
+}
+
+/// The node in the data folder; a new one if there is none.
+pub fn node_of(env: &Env, place: &Installation) -> Result<NodeFolder, SetupError> {
+    Ok(NodeFolder::open_or_create(&place.data, env)?)
+}

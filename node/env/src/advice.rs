@@ -1,0 +1,29 @@
+//! What to do about an error of the operating system.
+
+use std::io;
+
+use rustix::io::Errno;
+
+/// The end of a sentence that names a file or folder and the error; empty where the error says enough.
+pub fn advice(error: &io::Error) -> &'static str {
+    match error.raw_os_error().map(Errno::from_raw_os_error) {
+        Some(Errno::ACCESS | Errno::PERM) => {
+            "; it must be owned by the user that runs trellis: run `chown USER FILE` or, for a data directory, `chown \
+             -R USER DIR` and `chmod 700 DIR`"
+        }
+        Some(Errno::ROFS) => {
+            "; the file system is mounted read-only, usually after a disk error, so check the kernel log first. If \
+             systemd makes it read-only for the service, allow the directory with `ReadWritePaths=` in a drop-in"
+        }
+        Some(Errno::NOSPC | Errno::DQUOT) => {
+            "; starting a node requires a few MiB of free space, and up to 40 MiB after a crash. It also needs \
+             free inodes, which `df -i` shows"
+        }
+        Some(Errno::MFILE | Errno::NFILE) => "; raise the limit of open files (`LimitNOFILE=` or `ulimit -n`)",
+        Some(Errno::NOTDIR) => "; expected a directory but found a file: specify another path, or move the file",
+        Some(Errno::ISDIR) => "; expected a file but found a directory: specify another path, or move the directory",
+        Some(Errno::NOENT) => "; check that the path is correct and that its disk is mounted",
+        Some(Errno::IO) => "; the disk cannot be read or written: check the kernel log immediately",
+        Some(_) | None => "",
+    }
+}

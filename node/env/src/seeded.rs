@@ -1,0 +1,126 @@
+//! Deliberate defects, with which the tests show that their checkers detect bugs.
+//!
+//! A build with debug assertions, or with the feature `seeded-bugs`, reads a switch that is off until
+//! [`select`] is called. Only `trellis-seeded` and the simulator call it; the `trellis` binary contains neither the names
+//! of the bugs nor the variables that select them (`node/tests/command_line/sound_rules.rs`). In any other build, the
+//! rules are [`Sound`](trellis_spec::flaw::Sound) and every check is the constant `false`.
+
+use std::sync::OnceLock;
+
+use trellis_spec::flaw::Flaw;
+
+/// Whether this build reads the switch.
+const IS_SELECTABLE: bool = cfg!(any(debug_assertions, feature = "seeded-bugs"));
+
+static SELECTED: OnceLock<Defects> = OnceLock::new();
+
+/// The defects of all nodes in a process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Defects {
+    /// The guard that is disabled.
+    pub bug: Option<Bug>,
+    /// The error of the wall clock, in microseconds.
+    pub clock_skew_us: i64,
+    /// The environment variables that selected the defects, which the node must not report as misspelt.
+    pub variables: &'static [&'static str],
+}
+
+/// A disabled guard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// A guard of a protocol.
+    Protocol(Flaw),
+    /// A guard of the code that runs the protocols.
+    Driver(NodeFlaw),
+}
+
+/// A guard of the code that runs the protocols. The comment of each variant states the guard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeFlaw {
+    /// The state that a reply reports is durable before the reply is sent.
+    AnswersBeforeDurable,
+    /// A promise is stored.
+    PromisesForgotten,
+    /// Every change that a rule makes is stored.
+    ChangesLost,
+    /// Every process issues its own stamps.
+    StampsShared,
+    /// A node that pulls rows receives all of them.
+    EmptyPulls,
+    /// A block counts as stored only when a majority has it.
+    BlocksAtOneNode,
+    /// A row is not reported as absent if too few replicas replied.
+    UnreachedIsAbsent,
+    /// A write with an unknown outcome is not acknowledged.
+    UnknownIsDone,
+    /// A node that restarts with less state than it had is rejected.
+    OldCopyUnnoticed,
+    /// Redundancy is not reported as full until it has been verified.
+    FullUnseen,
+}
+
+/// Why defects could not be selected. The process has none of them.
+#[derive(Debug, thiserror::Error)]
+pub enum SelectError {
+    /// The build ignores the switch.
+    #[error("this build cannot have seeded defects; build it with --features trellis-node/seeded-bugs")]
+    NotSelectable,
+    /// The switch can be set only once.
+    #[error("the defects of this process were already selected")]
+    AlreadySelected,
+}
+
+/// Gives every node in this process the defects. Call it before the first node starts.
+pub fn select(defects: Defects) -> Result<(), SelectError> {
+    if !IS_SELECTABLE {
+        return Err(SelectError::NotSelectable);
+    }
+    SELECTED.set(defects).map_err(|_| SelectError::AlreadySelected)
+}
+
+/// The defects of this process, if any were selected.
+#[inline]
+pub fn selected() -> Option<&'static Defects> {
+    if IS_SELECTABLE { SELECTED.get() } else { None }
+}
+
+/// The rules of the protocols, as this node runs them: sound, except for the selected bug.
+#[cfg(any(debug_assertions, feature = "seeded-bugs"))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NodeRules;
+
+#[cfg(any(debug_assertions, feature = "seeded-bugs"))]
+impl trellis_spec::flaw::Rules for NodeRules {
+    fn lacks(flaw: Flaw) -> bool {
+        has(Bug::Protocol(flaw))
+    }
+}
+
+/// The rules of the protocols, as this node runs them.
+#[cfg(not(any(debug_assertions, feature = "seeded-bugs")))]
+pub type NodeRules = trellis_spec::flaw::Sound;
+
+// A build for deployment runs the sound rules. `.ci/run sound-rules` compiles this assertion.
+#[cfg(not(any(debug_assertions, feature = "seeded-bugs")))]
+const _: NodeRules = {
+    assert!(!IS_SELECTABLE);
+    trellis_spec::flaw::Sound
+};
+
+/// Whether this guard is disabled.
+#[inline]
+pub fn lacks(flaw: NodeFlaw) -> bool {
+    has(Bug::Driver(flaw))
+}
+
+#[inline]
+fn has(bug: Bug) -> bool {
+    selected().is_some_and(|defects| defects.bug == Some(bug))
+}
+
+/// Logs that this node has a bug, if it has one.
+pub fn announce() {
+    if selected().is_some_and(|defects| defects.bug.is_some()) {
+        tracing::error!("this node has a seeded bug and must only be used for tests");
+    }
+}

@@ -1,0 +1,187 @@
+//! The tag bytes that identify messages between nodes and tables in the row store.
+//!
+//! Tags are part of the wire protocol and of the stored format: never change or reuse one. The tags of each group are
+//! checked for uniqueness at compile time.
+
+/// Declares a group of tags and asserts that their values are distinct.
+macro_rules! tags {
+    ($($(#[$doc:meta])* $name:ident = $value:literal;)+) => {
+        $($(#[$doc])* pub const $name: u8 = $value;)+
+
+        const _: () = assert!(super::are_distinct(&[$($name),+]), "two tags have the same value");
+    };
+}
+
+/// The first byte of a request to a peer.
+pub mod message {
+    tags! {
+        /// A call to a replica. It has no separate tag: this byte is the version of its encoding.
+        ENVELOPE = 1;
+        /// An exchange of node addresses.
+        CONTACTS = b'c';
+        /// A query for older undelivered events of a key.
+        EVENTS = b'e';
+        /// A greeting, by which peers check each other's commit position and clock.
+        GREETING = b'g';
+        /// A query about a node's health. The reply starts with the same tag.
+        CONDITION = b'h';
+        /// Layout gossip, a layout election, or a query for the state of a node's replicas.
+        GOSSIP = b'l';
+        /// A query for the commit position that a peer remembers of the sender. The reply starts with the same tag.
+        RECALL = b'r';
+        /// A query for bucket usage.
+        USAGE = b'u';
+        /// A request for the watches of K2V polls that have fired.
+        WATCHES = b'w';
+    }
+}
+
+/// The first byte of a key in the row store.
+///
+/// The keys of replicated rows, which [`trellis_spec::row`] defines, are nested inside `HEADS` and `INLINE_BODIES`.
+pub mod table {
+    tags! {
+        /// The keys of corrupt rows. The store adds an entry, and the replica removes it after repairing the row.
+        CORRUPT_KEYS = b'!';
+        /// The sums of the K2V items of each bucket.
+        BUCKET_ITEM_SUMS = b'B';
+        /// K2V items, without the content of their values.
+        ITEMS = b'K';
+        /// The sums of the K2V items of each partition key.
+        PARTITION_KEY_SUMS = b'P';
+        /// The values of K2V items.
+        ITEM_VALUES = b'V';
+        /// The version vector of the K2V items of each partition.
+        ITEM_VECTORS = b'W';
+        /// A single row: the last start of a version that maintains `TALLIES`.
+        COUNTED_AT = b'U';
+        /// The stamp ceiling of each partition.
+        CEILINGS = b'c';
+        /// Marks on versioned keys whose current row disagrees with their version rows.
+        DISAGREEMENTS = b'd';
+        /// Undelivered events, subdivided by [`event_record`](super::event_record).
+        EVENTS = b'e';
+        /// The purge watermark of each partition.
+        FLOORS = b'f';
+        /// Replicated rows, without their inline bodies.
+        HEADS = b'h';
+        /// Inline bodies. Listings do not need them, so they are stored only in the log, however small they are.
+        INLINE_BODIES = b'i';
+        /// Layout state, subdivided by [`layout_record`](super::layout_record).
+        LAYOUTS = b'l';
+        /// Marks on blocks that have no references left.
+        BLOCK_MARKS = b'm';
+        /// References to blocks.
+        BLOCK_REFERENCES = b'r';
+        /// A single row: the progress of the scrub.
+        SCRUB = b's';
+        /// A single row: the last date that a single node has accepted.
+        CLOCK = b't';
+        /// Usage counters. The key of a partition epoch marks it as counted, and the key of a bucket holds its counters.
+        TALLIES = b'u';
+    }
+}
+
+/// The second byte of a key in [`table::LAYOUTS`].
+pub mod layout_record {
+    tags! {
+        /// The layouts themselves.
+        CONTENTS = b'c';
+        /// The dates of each layout.
+        DATES = b'd';
+        /// This node's state as an elector.
+        ELECTIONS = b'e';
+        /// The key ranges whose partitions lost their majority in a forced layout.
+        DAMAGED_RANGES = b'g';
+        /// The object keys whose rows a forced layout has lost.
+        MISSING_KEYS = b'k';
+        /// The oldest active layout of each partition.
+        OLDEST = b'o';
+        /// A single row: the progress of the reconciliation after a forced layout.
+        RECOVERY = b'r';
+        /// Announcements of completed syncs.
+        SYNCED = b's';
+    }
+}
+
+/// The second byte of a key in [`table::EVENTS`].
+pub mod event_record {
+    tags! {
+        /// An event that is waiting for delivery to a webhook.
+        WAITING = b'w';
+        /// A change that is about to be made.
+        EXPECTED = b'x';
+    }
+}
+
+const fn are_distinct(mut tags: &[u8]) -> bool {
+    let mut seen = [false; 256];
+    while let [tag, rest @ ..] = tags {
+        if seen[*tag as usize] {
+            return false;
+        }
+        seen[*tag as usize] = true;
+        tags = rest;
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{are_distinct, event_record, layout_record, message, table};
+
+    #[test]
+    fn duplicate_tags_are_detected() {
+        assert!(are_distinct(b"abc\0\xff"));
+        assert!(!are_distinct(b"abca"));
+    }
+
+    /// A failure means that this version cannot communicate with released versions.
+    #[test]
+    fn message_tags_keep_their_released_values() {
+        assert_eq!(message::ENVELOPE, 1);
+        assert_eq!(message::CONTACTS, b'c');
+        assert_eq!(message::EVENTS, b'e');
+        assert_eq!(message::GREETING, b'g');
+        assert_eq!(message::CONDITION, b'h');
+        assert_eq!(message::GOSSIP, b'l');
+        assert_eq!(message::USAGE, b'u');
+        assert_eq!(message::WATCHES, b'w');
+    }
+
+    /// A failure means that existing data directories have become unreadable.
+    #[test]
+    fn table_tags_keep_their_released_values() {
+        assert_eq!(table::CORRUPT_KEYS, b'!');
+        assert_eq!(table::BUCKET_ITEM_SUMS, b'B');
+        assert_eq!(table::ITEMS, b'K');
+        assert_eq!(table::PARTITION_KEY_SUMS, b'P');
+        assert_eq!(table::ITEM_VALUES, b'V');
+        assert_eq!(table::ITEM_VECTORS, b'W');
+        assert_eq!(table::COUNTED_AT, b'U');
+        assert_eq!(table::CEILINGS, b'c');
+        assert_eq!(table::DISAGREEMENTS, b'd');
+        assert_eq!(table::EVENTS, b'e');
+        assert_eq!(table::FLOORS, b'f');
+        assert_eq!(table::HEADS, b'h');
+        assert_eq!(table::INLINE_BODIES, b'i');
+        assert_eq!(table::LAYOUTS, b'l');
+        assert_eq!(table::BLOCK_MARKS, b'm');
+        assert_eq!(table::BLOCK_REFERENCES, b'r');
+        assert_eq!(table::SCRUB, b's');
+        assert_eq!(table::CLOCK, b't');
+        assert_eq!(table::TALLIES, b'u');
+
+        assert_eq!(layout_record::CONTENTS, b'c');
+        assert_eq!(layout_record::DATES, b'd');
+        assert_eq!(layout_record::ELECTIONS, b'e');
+        assert_eq!(layout_record::DAMAGED_RANGES, b'g');
+        assert_eq!(layout_record::MISSING_KEYS, b'k');
+        assert_eq!(layout_record::OLDEST, b'o');
+        assert_eq!(layout_record::RECOVERY, b'r');
+        assert_eq!(layout_record::SYNCED, b's');
+
+        assert_eq!(event_record::WAITING, b'w');
+        assert_eq!(event_record::EXPECTED, b'x');
+    }
+}

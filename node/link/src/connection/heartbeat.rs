@@ -1,0 +1,218 @@
+//! Pings, and the detection of a silent peer.
+//!
+//! Both sides ping at every beat, whatever else they do. Silence then means that the path is cut or the peer is stuck, even
+//! while a block fills one direction.
+//!
+//! In a large cluster, a connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at the next
+//! beat restores the normal rate, so a silent peer delays a call by at most one beat more. The two sides need not agree on the
+//! size of the cluster: a side counts silence only after its own pings, which the other side always answers. A ping can be stuck
+//! behind a large frame, but then the other side has an open call or a partial frame, and sends pings as well.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use trellis_env::Boxed;
+
+use super::{Connection, Ending};
+use crate::SINCE_IDLE_CONNECTIONS;
+use crate::fanout::until_tick;
+
+/// The mean interval between two pings on an idle connection.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// One end of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// Sends the requests, and the pings of an idle connection.
+    Dialer,
+    /// Pings an idle connection only if the dialer's pings are missing.
+    Listener,
+}
+
+/// The state of a connection whose peer accepts infrequent pings.
+pub(crate) struct Idling {
+    side: Side,
+    is_large_cluster: Arc<AtomicBool>,
+    requested: Notify,
+}
+
+impl Idling {
+    /// Returns `None` if a peer of this link version needs a ping at every beat.
+    pub fn new(version: u16, side: Side, is_large_cluster: &Arc<AtomicBool>) -> Option<Self> {
+        (version >= SINCE_IDLE_CONNECTIONS).then(|| Idling {
+            side,
+            is_large_cluster: Arc::clone(is_large_cluster),
+            requested: Notify::new(),
+        })
+    }
+}
+
+impl Connection {
+    /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the peer.
+    pub(super) async fn watch(&self) -> Ending {
+        let mut unheard = 0;
+        loop {
+            let heard_us = self.heard_us.load(Ordering::Relaxed);
+            let number = self.now_us();
+            self.queue.push(|waiting| waiting.ping = Some(number));
+            self.env.clock.sleep(self.beat()).await;
+            if self.heard_us.load(Ordering::Relaxed) == heard_us {
+                unheard += 1;
+            } else {
+                unheard = 0;
+                self.wait_while_idle().await;
+            }
+            if unheard >= self.timing.unheard_beats_max() {
+                return Ending::Silent(self.silence());
+            }
+        }
+    }
+
+    /// Reports that a request starts to pass, if this connection is that side.
+    pub(super) fn note_request(&self, side: Side) {
+        if let Some(idling) = self.idling.as_ref().filter(|idling| idling.side == side) {
+            idling.requested.notify_one();
+        }
+    }
+
+    /// Whether pings can be skipped now.
+    pub(super) fn is_idle(&self) -> bool {
+        let is_allowed = |idling: &Idling| idling.is_large_cluster.load(Ordering::Relaxed);
+        self.idling.as_ref().is_some_and(is_allowed)
+            && self.window.is_empty()
+            && !self.is_receiving.load(Ordering::Relaxed)
+    }
+
+    /// Returns when the next ping is due.
+    async fn wait_while_idle(&self) {
+        let Some(idling) = self.idling.as_ref().filter(|_| self.is_idle()) else {
+            return;
+        };
+        let mut due = self.idle_timer();
+        while self.is_idle() {
+            tokio::select! {
+                biased;
+                () = &mut due => {
+                    if idling.side == Side::Dialer || self.silence() > 2 * IDLE_INTERVAL {
+                        return;
+                    }
+                    due = self.idle_timer();
+                }
+                // Most calls finish before the next beat, and need no ping.
+                () = idling.requested.notified() => self.first_beat_after(Duration::ZERO).await,
+            }
+        }
+    }
+
+    /// Expires after 0.75 to 1.25 idle intervals, so that connections that were opened together drift apart.
+    fn idle_timer(&self) -> Boxed<'static, ()> {
+        let percent = 75 + (self.env.random_u64() % 51) as u32;
+        self.first_beat_after(IDLE_INTERVAL * percent / 100)
+    }
+
+    fn first_beat_after(&self, delay: Duration) -> Boxed<'static, ()> {
+        let clock = &self.env.clock;
+        clock.sleep(delay + until_tick(clock.monotonic() + delay, self.beat()))
+    }
+
+    fn beat(&self) -> Duration {
+        Duration::from_millis(self.timing.beat_interval_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trellis_env::simulation::Simulation;
+
+    use super::*;
+    use crate::frame::Frame;
+    use crate::{Lane, Message, Timing, VERSION};
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn connection(simulation: &Simulation, version: u16, side: Side, is_large: bool) -> Connection {
+        let idling = Idling::new(version, side, &Arc::new(AtomicBool::new(is_large)));
+        Connection::new(simulation.node("node").env(), Lane::Control, Timing::default(), idling)
+    }
+
+    /// Responds to everything that is sent for this long, and returns the number of batches.
+    async fn respond(connection: &Connection, duration: Duration) -> u32 {
+        let mut batches = 0;
+        let responding = async {
+            while connection.queue.next().await.is_some() {
+                batches += 1;
+                connection.env.clock.sleep(Duration::from_millis(5)).await;
+                connection.heard();
+            }
+        };
+        connection.env.timeout(duration, responding).await.unwrap_err();
+        batches
+    }
+
+    /// Runs `peer` while the heartbeat keeps the connection open.
+    async fn while_open<T>(connection: &Connection, peer: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            ending = connection.watch() => panic!("{ending}"),
+            result = peer => result,
+        }
+    }
+
+    #[test]
+    fn idle_pings_are_rare_only_in_large_clusters_with_new_peers() {
+        Simulation::run(1, |simulation| async move {
+            for (version, is_large, expected) in [
+                (VERSION, true, 2..=3),
+                (VERSION, false, 145..=151),
+                (SINCE_IDLE_CONNECTIONS - 1, true, 145..=151),
+            ] {
+                let connection = connection(&simulation, version, Side::Dialer, is_large);
+                let pings = while_open(&connection, respond(&connection, MINUTE)).await;
+                assert!(expected.contains(&pings), "{pings} pings to version {version}");
+            }
+        });
+    }
+
+    #[test]
+    fn listener_pings_at_every_beat_during_a_partial_frame() {
+        Simulation::run(2, |simulation| async move {
+            let listener = connection(&simulation, VERSION, Side::Listener, true);
+            let peer = async {
+                assert_eq!(respond(&listener, MINUTE).await, 1);
+                listener.is_receiving.store(true, Ordering::Relaxed);
+                listener.note_request(Side::Listener);
+                assert!(respond(&listener, MINUTE).await >= 145);
+            };
+            while_open(&listener, peer).await;
+        });
+    }
+
+    #[test]
+    fn silent_peer_is_detected_soon_after_a_call_and_eventually_without_one() {
+        Simulation::run(3, |simulation| async move {
+            for (side, has_call, within_s) in [
+                (Side::Dialer, true, 3),
+                (Side::Dialer, false, 41),
+                (Side::Listener, false, 101),
+            ] {
+                let connection = connection(&simulation, VERSION, side, true);
+                let silent_peer = async {
+                    respond(&connection, Duration::from_secs(5)).await;
+                    let (number, message) = (0, Message::default());
+                    let _credit = has_call.then(|| connection.window.claim(&message).unwrap());
+                    if has_call {
+                        connection.send(Frame::Request { number, message }, None);
+                    }
+                    simulation.sleep(Duration::from_secs(within_s)).await;
+                };
+                tokio::select! {
+                    biased;
+                    ending = connection.watch() => assert!(matches!(ending, Ending::Silent(_))),
+                    () = silent_peer => panic!("the {side:?} is still connected after {within_s} s"),
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,45 @@
+//! The connections of a node that has the cluster secret, but no cluster yet.
+//!
+//! Both sides prove the secret, then the listening side sends one message and closes the connection.
+
+use std::io;
+
+use bytes::Bytes;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use crate::handshake::{HandshakeError, Handshaker, NO_CLUSTER, Stream};
+use crate::tls::Credentials;
+use crate::{ClusterSecret, Identity, PeerId, joining};
+
+/// One node's end of discovery connections.
+pub struct Endpoint(Handshaker);
+
+impl Endpoint {
+    pub fn new(identity: &Identity, secret: ClusterSecret) -> Self {
+        Endpoint(Handshaker {
+            credentials: Credentials::new(identity),
+            secret,
+            cluster: NO_CLUSTER,
+        })
+    }
+
+    /// Returns the announcement of the node at `address`.
+    pub async fn query(&self, address: &str) -> Result<Bytes, HandshakeError> {
+        let mut stream = self.0.dial_discovery(TcpStream::connect(address).await?).await?;
+        Ok(joining::read(&mut stream).await?)
+    }
+
+    /// Authenticates the caller, and sends it the announcement that `announce` returns for its key.
+    pub async fn serve(&self, socket: TcpStream, announce: impl FnOnce(PeerId) -> Bytes) -> Result<(), HandshakeError> {
+        match self.0.answer_discovery(socket).await? {
+            Some((caller, stream)) => Ok(reply(stream, &announce(caller)).await?),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(crate) async fn reply(mut stream: Stream, announcement: &[u8]) -> io::Result<()> {
+    joining::write(&mut stream, announcement).await?;
+    stream.shutdown().await
+}

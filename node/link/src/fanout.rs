@@ -1,0 +1,74 @@
+//! How many peers a node contacts in each round of its periodic work.
+//!
+//! In a small cluster a node contacts every peer in every round. In a large cluster it contacts a bounded number, so that its
+//! idle cost hardly depends on the size of the cluster.
+
+use std::time::Duration;
+
+use trellis_env::Env;
+
+/// The most peers that a node of a small cluster has.
+const SMALL_PEERS_MAX: usize = 10;
+/// The random peers that a node of a large cluster contacts in one round of gossip.
+const GOSSIP_PEERS: usize = 3;
+
+/// Whether a node with this many peers is in a large cluster.
+pub fn is_large(peers: usize) -> bool {
+    peers > SMALL_PEERS_MAX
+}
+
+/// The number of rounds in which a node reaches all its peers without doing more work per round than in a small cluster.
+pub fn rotation_rounds(peers: usize) -> u32 {
+    u32::try_from(peers.div_ceil(SMALL_PEERS_MAX).max(1)).unwrap_or(u32::MAX)
+}
+
+/// Draws the distinct peers for one round of gossip.
+pub fn sample<T>(env: &Env, mut peers: Vec<T>) -> Vec<T> {
+    let count = peers.len().min(GOSSIP_PEERS);
+    let draw = |_| {
+        let index = env.random_u64() % peers.len() as u64;
+        peers.swap_remove(index as usize)
+    };
+    (0..count).map(draw).collect()
+}
+
+/// The time from `now` to the next multiple of `interval`. Timers that expire together wake the process only once.
+pub fn until_tick(now: Duration, interval: Duration) -> Duration {
+    let elapsed_ns = now.as_nanos() % interval.as_nanos().max(1);
+    interval.saturating_sub(Duration::from_nanos(u64::try_from(elapsed_ns).unwrap_or(u64::MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use trellis_env::simulation::Simulation;
+
+    use super::*;
+
+    #[test]
+    fn rotation_starts_above_ten_peers() {
+        assert!(!is_large(10) && is_large(11));
+        assert_eq!([0, 10, 11, 99, 1_023].map(rotation_rounds), [1, 1, 2, 10, 103]);
+    }
+
+    #[test]
+    fn samples_are_distinct_and_reach_every_peer() {
+        Simulation::run(1, |simulation| async move {
+            let (env, mut reached) = (simulation.node("node").env(), BTreeSet::new());
+            for _ in 0..200 {
+                let drawn: BTreeSet<u8> = sample(&env, (0..20).collect()).into_iter().collect();
+                assert_eq!(drawn.len(), GOSSIP_PEERS);
+                reached.extend(drawn);
+            }
+            assert_eq!(reached.len(), 20);
+            assert_eq!(sample(&env, vec![7]), [7]);
+        });
+    }
+
+    #[test]
+    fn next_tick_is_always_in_the_future() {
+        let wait = |now_ms| until_tick(Duration::from_millis(now_ms), Duration::from_millis(400)).as_millis();
+        assert_eq!([0, 1, 399, 400, 1_000].map(wait), [400, 399, 1, 400, 200]);
+    }
+}

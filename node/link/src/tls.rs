@@ -1,0 +1,302 @@
+//! TLS between nodes: version 1.3, raw public keys (RFC 7250) in place of certificates.
+//!
+//! A node's public key is its name, so there is nothing for a certificate to say: no issuer, no validity, no X.509 to
+//! parse. The side that dials accepts exactly the key of the peer it wants; the side that listens accepts any key, for who
+//! belongs to the cluster is shown by the hello that follows. Either way the key must sign the handshake.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, ServerConfig,
+    SignatureScheme,
+};
+
+use crate::PeerId;
+use crate::identity::Identity;
+
+/// What precedes the 32 bytes of an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
+const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+
+/// What two nodes may speak with each other after the handshake, newest first: they agree by ALPN (RFC 7301). Released nodes
+/// that do not say anything speak 7.
+const VERSIONS: [(u16, &[u8]); 10] = [
+    (16, b"trellis/16"),
+    (15, b"trellis/15"),
+    (14, b"trellis/14"),
+    (13, b"trellis/13"),
+    (12, b"trellis/12"),
+    (11, b"trellis/11"),
+    (10, b"trellis/10"),
+    (9, b"trellis/9"),
+    (8, b"trellis/8"),
+    (7, b"trellis/7"),
+];
+
+/// What a machine says that is no node yet and has an invitation.
+const JOINS: &[u8] = b"trellis-join";
+
+/// The protocol of a node that has the cluster secret and is looking for its cluster.
+const DISCOVERS: &[u8] = b"trellis-discover";
+
+/// Plaintext bytes that a session encrypts ahead of the socket, which is the size of one write to it.
+const ENCRYPTED_AHEAD_MAX_BYTES: usize = 256 * 1024;
+
+/// This node's side of every TLS handshake.
+pub(crate) struct Credentials {
+    provider: Arc<CryptoProvider>,
+    key: Arc<CertifiedKey>,
+}
+
+impl Credentials {
+    pub fn new(identity: &Identity) -> Self {
+        let provider = Arc::new(provider());
+        let private_key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(identity.pkcs8().to_vec()));
+        let signer = provider
+            .key_provider
+            .load_private_key(private_key)
+            .expect("an identity holds a key ring made");
+        let public_key = CertificateDer::from(encode_key(identity.peer_id()));
+        Self {
+            provider,
+            key: Arc::new(CertifiedKey::new(vec![public_key], signer)),
+        }
+    }
+
+    /// How to dial `peer`, and nobody else.
+    pub fn dial(&self, peer: PeerId) -> ClientConfig {
+        self.client(Some(peer))
+    }
+
+    /// How to dial a node whose key is not known yet. The hello that follows authenticates it.
+    pub(crate) fn discover(&self) -> ClientConfig {
+        let mut config = self.client(None);
+        config.alpn_protocols = vec![DISCOVERS.to_vec()];
+        config
+    }
+
+    fn client(&self, peer: Option<PeerId>) -> ClientConfig {
+        let verifier = Expected {
+            peer,
+            algorithms: self.provider.signature_verification_algorithms,
+        };
+        let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&[&TLS13])
+            .expect("the provider has suites for TLS 1.3")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&self.key))));
+        // Every connection proves itself again; a ticket would outlive a change of membership.
+        config.resumption = Resumption::disabled();
+        config.enable_sni = false;
+        config.alpn_protocols = offered();
+        config
+    }
+
+    /// How to dial `host` with an invitation.
+    pub fn join(&self, host: PeerId) -> ClientConfig {
+        let mut config = self.dial(host);
+        config.alpn_protocols = vec![JOINS.to_vec()];
+        config
+    }
+
+    /// How to answer any peer that has a key.
+    pub fn listen(&self) -> ServerConfig {
+        let verifier = AnyKey {
+            algorithms: self.provider.signature_verification_algorithms,
+        };
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&[&TLS13])
+            .expect("the provider has suites for TLS 1.3")
+            .with_client_cert_verifier(Arc::new(verifier))
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&self.key))));
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = offered();
+        config.alpn_protocols.extend([JOINS.to_vec(), DISCOVERS.to_vec()]);
+        config
+    }
+}
+
+fn offered() -> Vec<Vec<u8>> {
+    VERSIONS.iter().map(|(_, name)| name.to_vec()).collect()
+}
+
+/// Whether the side that dials is no node yet.
+pub(crate) fn joins(alpn: Option<&[u8]>) -> bool {
+    alpn == Some(JOINS)
+}
+
+/// Whether the side that dials is looking for its cluster.
+pub(crate) fn discovers(alpn: Option<&[u8]>) -> bool {
+    alpn == Some(DISCOVERS)
+}
+
+/// The version that both sides of a session know.
+pub(crate) fn agreed(alpn: Option<&[u8]>) -> u16 {
+    let known = VERSIONS.iter().find(|(_, name)| Some(*name) == alpn);
+    known.map_or(7, |(version, _)| *version)
+}
+
+/// The name that TLS asks for and that raw public keys do not need.
+pub(crate) fn server_name() -> ServerName<'static> {
+    ServerName::try_from("trellis").expect("a plain word is a host name")
+}
+
+/// Lets a session encrypt enough ahead that a block takes few system calls.
+pub(crate) fn widen<S: rustls::SideData>(session: &mut rustls::ConnectionCommon<S>) {
+    session.set_buffer_limit(Some(ENCRYPTED_AHEAD_MAX_BYTES));
+}
+
+/// The key of the other side of a session that is set up.
+pub(crate) fn peer_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<PeerId> {
+    decode_key(certificates?.first()?)
+}
+
+/// AES-128 before the others: it is the fastest where the processor knows AES, and links are what blocks wait for.
+fn provider() -> CryptoProvider {
+    let mut provider = ring::default_provider();
+    provider.cipher_suites = vec![
+        ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
+        ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+        ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
+    ];
+    provider
+}
+
+pub fn encode_key(peer: PeerId) -> Vec<u8> {
+    [SPKI_PREFIX.as_slice(), &peer.0].concat()
+}
+
+pub fn decode_key(der: &[u8]) -> Option<PeerId> {
+    der.strip_prefix(&SPKI_PREFIX)?.try_into().ok().map(PeerId)
+}
+
+fn verify_signature(
+    message: &[u8],
+    key: &CertificateDer<'_>,
+    signature: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = SubjectPublicKeyInfoDer::from(key.as_ref());
+    verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
+}
+
+/// TLS 1.2 is not offered; were it ever reached, its signatures are worth nothing.
+fn refuse_tls12() -> Result<HandshakeSignatureValid, Error> {
+    Err(Error::General("peer connections require TLS 1.3".into()))
+}
+
+/// The side that was dialed shows the key of another node than the one that was looked for. It did not have to prove that it has
+/// the key, so this is for people to read, and nothing is decided by it.
+#[derive(Debug, thiserror::Error)]
+#[error("unexpected node key: {0}")]
+pub(crate) struct AnotherKey(pub(crate) PeerId);
+
+/// Accepts one key, or any key if none is given.
+#[derive(Debug)]
+struct Expected {
+    peer: Option<PeerId>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Expected {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match decode_key(end_entity) {
+            Some(peer) if self.peer.is_none_or(|expected| expected == peer) => Ok(ServerCertVerified::assertion()),
+            Some(other) => Err(CertificateError::Other(OtherError(Arc::new(AnotherKey(other)))).into()),
+            None => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _key: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        refuse_tls12()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_signature(message, key, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+/// Accepts every key of the right kind.
+#[derive(Debug)]
+struct AnyKey {
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientCertVerifier for AnyKey {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        match decode_key(end_entity) {
+            Some(_) => Ok(ClientCertVerified::assertion()),
+            None => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _key: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        refuse_tls12()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_signature(message, key, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,91 @@
+//! A cache of open block files, for small reads. It is cleared every second.
+//!
+//! Small range requests often hit the same block. Opening its file and loading its checksums takes longer than reading and
+//! checking a stretch. Every read is still checked.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::process::{Resource, getrlimit};
+
+use crate::blocks::{BlockName, CachedBlock};
+
+const OPEN_MAX: u64 = 1024;
+/// They take at most one of so many files that the process may open.
+const SHARE_OF_FILES: u64 = 32;
+
+/// See the module.
+pub(super) struct OpenBlocks {
+    blocks: Mutex<BTreeMap<BlockName, CachedBlock>>,
+    most: u64,
+}
+
+impl OpenBlocks {
+    pub(super) fn new() -> Self {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        OpenBlocks {
+            blocks: Mutex::default(),
+            most: OPEN_MAX.min(files / SHARE_OF_FILES),
+        }
+    }
+
+    /// The block as it is open, unless its file was removed; or else what `open` gives, which is kept if there is room.
+    pub(super) fn get_or(&self, name: BlockName, open: impl FnOnce() -> Option<CachedBlock>) -> Option<CachedBlock> {
+        let kept = self.blocks().get(&name).cloned();
+        if let Some(kept) = kept.filter(|kept| !kept.is_removed()) {
+            return Some(kept);
+        }
+        let opened = open()?;
+        let mut blocks = self.blocks();
+        if (blocks.len() as u64) < self.most {
+            blocks.entry(name).or_insert_with(|| opened.clone());
+        }
+        Some(opened)
+    }
+
+    /// Closes all of them: a removed file keeps its space while it is open. That may wait for the disk, so no lock is held.
+    pub(super) fn close(&self) {
+        let closed = std::mem::take(&mut *self.blocks());
+        drop(closed);
+    }
+
+    fn blocks(&self) -> MutexGuard<'_, BTreeMap<BlockName, CachedBlock>> {
+        self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::blocks::Block;
+    use crate::blocks::folder::BlockFolder;
+    use crate::blocks::packing::Packing;
+    use crate::disks::rooted::RootedFiles;
+
+    #[test]
+    fn a_few_blocks_stay_open_until_they_are_closed_or_removed() {
+        let home = tempfile::tempdir().unwrap();
+        let files = Arc::new(RootedFiles::open(home.path()).unwrap());
+        let folder = BlockFolder::open(files, home.path(), 0, Packing::AsTheyAre).unwrap();
+        let [first, second] = ["first", "other"].map(|data| Block::named(data.into()));
+        let blocks = OpenBlocks {
+            most: 1,
+            ..OpenBlocks::new()
+        };
+        let open = |block: &Block| blocks.get_or(block.name(), || folder.cached(block.name(), 5, &(0..5)));
+        let read_kept = |block: &Block| blocks.get_or(block.name(), || None)?.read(1..4);
+        for block in [&first, &second] {
+            folder.put(block).unwrap();
+            // Where the kernel or the file system cannot read like this, blocks are read as from a disk.
+            let Some(_) = open(block) else { return };
+        }
+        assert_eq!((read_kept(&first), read_kept(&second)), (Some("irs".into()), None));
+        blocks.close();
+        open(&second);
+        assert_eq!((read_kept(&first), read_kept(&second)), (None, Some("the".into())));
+        folder.remove(second.name()).unwrap();
+        assert_eq!(read_kept(&second), None);
+    }
+}

@@ -1,0 +1,195 @@
+//! A few threads for work that blocks, so that it blocks no network thread.
+//!
+//! A pool begins with one thread. The last idle one starts another when it takes a job, up to the limit. Callers start none: a
+//! thread inherits the nice value of the one that starts it, and those of downloads are nicer (`start/runtime.rs`).
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Builder, JoinHandle, Scope};
+
+use tokio::sync::{Semaphore, oneshot};
+
+/// Jobs that wait for each thread; who comes then waits before handing over its job.
+const WAITING_PER_THREAD: usize = 8;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The job did not finish: it panicked, or the pool is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the job did not finish")]
+pub(super) struct Unfinished;
+
+/// See the module. Dropping it waits for the jobs that were handed over.
+pub(super) struct Pool {
+    jobs: Option<Sender<Job>>,
+    slots: Arc<Semaphore>,
+    /// It ends after all others.
+    first: Option<JoinHandle<()>>,
+}
+
+impl Pool {
+    pub fn new(name: &str, threads_max: usize) -> io::Result<Self> {
+        let (jobs, queue) = channel();
+        let workers = Workers {
+            name: name.to_owned(),
+            queue: Mutex::new(queue),
+            counts: Mutex::new(Counts {
+                idle: 1,
+                unstarted: threads_max.saturating_sub(1),
+            }),
+        };
+        let first = workers
+            .builder()
+            .spawn(move || thread::scope(|scope| workers.work(scope)))?;
+        Ok(Self {
+            jobs: Some(jobs),
+            slots: Arc::new(Semaphore::new(threads_max * (1 + WAITING_PER_THREAD))),
+            first: Some(first),
+        })
+    }
+
+    /// Runs `job` in one of the threads. Once handed over it runs even if nobody waits for it any more.
+    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Unfinished> {
+        let slot = self.slots.clone().acquire_owned().await.map_err(|_| Unfinished)?;
+        let (answer, answered) = oneshot::channel();
+        let job: Job = Box::new(move || {
+            let result = job();
+            drop(slot);
+            // The caller may have gone away.
+            let _ = answer.send(result);
+        });
+        self.jobs
+            .as_ref()
+            .ok_or(Unfinished)?
+            .send(job)
+            .map_err(|_| Unfinished)?;
+        answered.await.map_err(|_| Unfinished)
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.jobs = None;
+        // Threads catch the panics of their jobs.
+        let _ = self.first.take().map(JoinHandle::join);
+    }
+}
+
+/// What the threads of a pool share.
+struct Workers {
+    name: String,
+    queue: Mutex<Receiver<Job>>,
+    counts: Mutex<Counts>,
+}
+
+struct Counts {
+    idle: usize,
+    unstarted: usize,
+}
+
+impl Workers {
+    fn builder(&self) -> Builder {
+        Builder::new().name(self.name.clone())
+    }
+
+    fn work<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        while let Some(job) = self.next_job() {
+            self.become_busy(scope);
+            // The panic is the job's; the one who waits for it is told by the answer that never comes.
+            let _ = catch_unwind(AssertUnwindSafe(job));
+            self.counts().idle += 1;
+        }
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
+    }
+
+    /// Leaves an idle thread for the next job. If the system gives none, the next job tries again.
+    fn become_busy<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        let mut counts = self.counts();
+        counts.idle -= 1;
+        if counts.idle == 0 && counts.unstarted > 0 && self.builder().spawn_scoped(scope, || self.work(scope)).is_ok() {
+            counts.idle += 1;
+            counts.unstarted -= 1;
+        }
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+    use rustix::process::{getpriority_process, nice};
+
+    use super::*;
+
+    /// Runs `jobs` that each wait until `together` of them run; what `look` saw in each.
+    async fn meet<T: Send + 'static>(pool: &Pool, jobs: usize, together: usize, look: fn() -> T) -> Vec<T> {
+        let barrier = Arc::new(Barrier::new(together));
+        let job = |_| {
+            let barrier = barrier.clone();
+            pool.run(move || {
+                barrier.wait();
+                look()
+            })
+        };
+        let seen = join_all((0..jobs).map(job)).await;
+        seen.into_iter().map(Result::unwrap).collect()
+    }
+
+    #[tokio::test]
+    async fn as_many_jobs_as_the_limit_run_at_once_and_no_more() {
+        let pool = Pool::new("limit", 5).unwrap();
+        let threads = meet(&pool, 100, 5, || thread::current().id()).await;
+        assert_eq!(HashSet::<_>::from_iter(threads).len(), 5);
+    }
+
+    #[test]
+    fn threads_are_not_as_nice_as_those_who_hand_over_jobs() {
+        let niceness = || getpriority_process(None).unwrap();
+        let pool = Pool::new("nice", 3).unwrap();
+        let caller = move || {
+            nice(1).unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            runtime.block_on(meet(&pool, 3, 3, niceness))
+        };
+        assert_eq!(thread::spawn(caller).join().unwrap(), [niceness(); 3]);
+    }
+
+    #[tokio::test]
+    async fn a_panic_costs_no_thread() {
+        let pool = Pool::new("panic", 2).unwrap();
+        for _ in 0..3 {
+            assert_eq!(pool.run::<()>(|| panic!("as the test wants")).await, Err(Unfinished));
+        }
+        assert_eq!(meet(&pool, 2, 2, || 7).await, [7, 7]);
+    }
+
+    #[test]
+    fn dropping_waits_for_all_jobs() {
+        let (pool, done) = (Pool::new("drop", 4).unwrap(), Arc::new(AtomicUsize::new(0)));
+        let barrier = Arc::new(Barrier::new(4));
+        for _ in 0..20 {
+            let (barrier, done) = (barrier.clone(), done.clone());
+            let job = move || {
+                barrier.wait();
+                done.fetch_add(1, Ordering::SeqCst);
+            };
+            // One poll hands it over.
+            let _ = pool.run(job).now_or_never();
+        }
+        drop(pool);
+        assert_eq!(done.load(Ordering::SeqCst), 20);
+    }
+}

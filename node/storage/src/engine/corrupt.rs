@@ -1,0 +1,148 @@
+//! Corrupt records in the log: finding them, rewriting those that can be recovered, and listing the others.
+//!
+//! The index knows the key of every record that is still needed, so corruption affects only the rows that it hits. A small value
+//! is recovered from the index, and others from the parity of their group if possible. The key of a value that cannot be
+//! recovered is listed in the table [`CORRUPT_KEYS`](trellis_env::tags::table::CORRUPT_KEYS), from which the replica
+//! repairs it.
+
+use bytes::Bytes;
+use trellis_env::tags::table::INLINE_BODIES;
+
+use super::clean::{COPY_BYTES, Candidate};
+use super::{Engine, RowsError, Taking};
+use crate::index::Entry;
+use crate::log::format::{GROUP_HEADER_BYTES, GroupKind, SEGMENT_HEADER_BYTES};
+use crate::log::{LogRead, Segment};
+use crate::rows::{CORRUPT_VALUE, Change, KEYS_END, Verification, corrupt_key};
+
+/// Index entries that are examined in one step.
+const SWEEP_ROWS: usize = 4096;
+
+/// Index entries, and the key at which the sweep continues.
+type Swept = (Vec<(Bytes, Entry)>, Option<Bytes>);
+
+impl Engine {
+    /// Lists the key as corrupt, and returns the error for reads of it.
+    pub(super) fn corrupt(&self, key: &[u8], why: &str) -> RowsError {
+        let listed = corrupt_key(key);
+        let is_listed = self.get(&listed).is_ok_and(|found| found.value.is_some());
+        if !is_listed && let Ok(mut table) = self.open_table() {
+            tracing::error!(key = %key.escape_ascii(), why, "a row is corrupt; check the disk");
+            // On a full disk the next read or scrub finds the row again.
+            if table.taking != Taking::Nothing {
+                table.dirty.copy(vec![(listed, Change::Put(Bytes::new()))]);
+                self.to_write.notify_one();
+            }
+        }
+        RowsError::Corrupt
+    }
+
+    /// Verifies the next part of the log. Returns the bytes read, or `None` when the pass is complete.
+    pub fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
+        drop(self.open_table()?);
+        let segments = self.log.segments();
+        // Segments that are started during the pass belong to the next one, so that a pass ends under load.
+        let last = segments.last().map_or(0, |last| last.header.segment);
+        let unread = pass.segment..=*pass.last_segment.get_or_insert(last);
+        let is_unread = |segment: &&std::sync::Arc<Segment>| unread.contains(&segment.header.segment);
+        match segments.iter().find(is_unread) {
+            Some(segment) => Ok(Some(self.verify_groups(segment, pass))),
+            None if pass.damaged.is_empty() => Ok(None),
+            None => self.verify_rows(pass).map(Some),
+        }
+    }
+
+    fn verify_groups(&self, segment: &Segment, pass: &mut Verification) -> u64 {
+        let number = segment.header.segment;
+        if (pass.segment, pass.offset) < (number, SEGMENT_HEADER_BYTES as u64) {
+            (pass.segment, pass.offset) = (number, SEGMENT_HEADER_BYTES as u64);
+            pass.next = segment.header.first;
+        }
+        // Read before the length: a segment with a successor no longer grows.
+        let successor = self.log.segment(number + 1).map(|successor| successor.header.first);
+        let (start, end) = (pass.offset, segment.used());
+        while pass.offset < end && successor != Some(pass.next) {
+            if pass.offset - start >= COPY_BYTES as u64 {
+                return pass.offset - start;
+            }
+            match segment.group(pass.offset) {
+                Ok(Some((header, _))) if header.kind != GroupKind::Seal => {
+                    pass.offset += GROUP_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
+                    pass.next = header.last() + 1;
+                }
+                Ok(_) | Err(_) => break,
+            }
+        }
+        if successor.map_or(pass.offset < end, |first| first != pass.next) {
+            tracing::warn!(
+                segment = number,
+                offset = pass.offset,
+                "a log segment is corrupt; checking its rows"
+            );
+            pass.damaged.insert(number);
+        }
+        let read = pass.offset - start;
+        (pass.segment, pass.offset) = (number + 1, 0);
+        read
+    }
+
+    /// Checks the next rows of the damaged segments one by one.
+    fn verify_rows(&self, pass: &mut Verification) -> Result<u64, RowsError> {
+        let (entries, next) = self.sweep(&pass.key, |segment| pass.damaged.contains(&segment))?;
+        let (mut rewrites, mut bytes) = (Vec::new(), 0);
+        for (key, entry) in entries {
+            bytes += u64::from(entry.place.bytes);
+            let value = match (self.log.read(entry.place, &key), entry.value) {
+                (Ok(LogRead::Value(_) | LogRead::Moved), _) => continue,
+                (Ok(LogRead::Rebuilt(value)), _) | (Ok(LogRead::Corrupt(_)), Some(value)) => value,
+                (Ok(LogRead::Corrupt(why)), None) => {
+                    self.corrupt(&key, &why);
+                    continue;
+                }
+                (Err(error), _) => return Err(self.fail(error)),
+            };
+            rewrites.push((key, Change::Put(value), entry.place));
+        }
+        self.append_again(rewrites)?;
+        match next {
+            Some(next) => pass.key = next,
+            None => pass.damaged.clear(),
+        }
+        Ok(bytes)
+    }
+
+    /// What the cleaner must append for the next rows of a segment that it cannot read group by group, and the key at which to
+    /// continue. A lost value leaves a marker, because the row must not become absent. A lost body leaves nothing, because
+    /// versions that do not know the marker would serve it; its head shows that the body is missing.
+    pub(super) fn rescue(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
+        let (entries, next) = self.sweep(from, |number| number == segment)?;
+        let mut candidates = Vec::with_capacity(entries.len());
+        for (key, entry) in entries {
+            let change = match self.load(&key, &entry) {
+                Ok(Some(value)) => Change::Put(value),
+                Ok(None) => continue,
+                Err(RowsError::Corrupt) if key.first() == Some(&INLINE_BODIES) => Change::Remove,
+                Err(RowsError::Corrupt) => Change::Put(Bytes::from_static(CORRUPT_VALUE)),
+                Err(error) => return Err(error),
+            };
+            candidates.push((key, change, entry.place));
+        }
+        Ok((candidates, next))
+    }
+
+    /// The next index entries from `from` on that point into the chosen segments.
+    fn sweep(&self, from: &[u8], is_chosen: impl Fn(u64) -> bool) -> Result<Swept, RowsError> {
+        let entries = self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1))?;
+        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        for (number, (key, entry)) in entries.into_iter().enumerate() {
+            if number == SWEEP_ROWS || bytes >= COPY_BYTES {
+                return Ok((chosen, Some(key)));
+            }
+            if is_chosen(entry.place.segment) {
+                bytes += entry.place.bytes as usize;
+                chosen.push((key, entry));
+            }
+        }
+        Ok((chosen, None))
+    }
+}

@@ -1,0 +1,141 @@
+//! Bringing the index up to the end of the log at a start.
+//!
+//! The cleaner does not wait for checkpoints. A checkpoint may therefore point into segments that are gone; the copies of their
+//! rows are behind it in the log. Once its own segment is gone it is of no use, and all of the log is behind it anyway.
+
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::IndexStart;
+use crate::files::Files;
+use crate::folder::OpenError;
+use crate::index::{Checkpoint, Entry, Index, IndexError};
+use crate::log::LogPosition;
+use crate::log::recovery::{Commit, Recovered, Scan, header_from, recover};
+use crate::sync::Ordering;
+
+/// Reads what the index lacks from the log in `folder`: what follows its checkpoint, or else everything.
+pub(super) fn replay(files: &dyn Files, folder: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
+    let behind = |checkpoint| Replay {
+        files,
+        folder,
+        index,
+        checkpoint,
+        rows: 0,
+    };
+    if let Some(checkpoint) = index.last_checkpoint() {
+        match behind(checkpoint).resume()? {
+            Ok((recovered, 0)) => return Ok((recovered, IndexStart::Kept)),
+            Ok((recovered, rows)) => return Ok((recovered, IndexStart::Resumed { rows })),
+            Err(why) => tracing::info!(%why, "rebuilding the index from the log"),
+        }
+        index.clear().map_err(OpenError::io(folder))?;
+    }
+    let rebuilt = behind(Checkpoint::default()).read(Scan::Everything)?;
+    let (recovered, rows) = rebuilt.map_err(|error| OpenError::io(folder)(error.0))?;
+    Ok((recovered, IndexStart::Rebuilt { rows }))
+}
+
+struct Replay<'a> {
+    files: &'a dyn Files,
+    folder: &'a Path,
+    index: &'a Index,
+    /// Where it began. The counts of bytes follow the index.
+    checkpoint: Checkpoint,
+    rows: u64,
+}
+
+/// The log and how many rows were taken from it, unless the index failed.
+type Replayed = Result<(Recovered, u64), IndexError>;
+
+impl Replay<'_> {
+    fn resume(self) -> Result<Replayed, OpenError> {
+        let Checkpoint {
+            segment,
+            salt,
+            position: indexed,
+            ..
+        } = self.checkpoint;
+        match header_from(self.files, self.folder, segment)? {
+            Some(header) if (header.segment, header.salt) == (segment, salt) => {
+                self.read(Scan::From { segment, indexed })
+            }
+            Some(_) => Ok(Err(IndexError::new("its checkpoint is not in this log"))),
+            None => Err(self.damaged(format!("segment {segment} is missing"))),
+        }
+    }
+
+    fn damaged(&self, what: String) -> OpenError {
+        let folder = self.folder.to_owned();
+        OpenError::Damaged { folder, what }
+    }
+
+    fn read(mut self, scan: Scan) -> Result<Replayed, OpenError> {
+        let (folder, mut failed) = (self.folder, None);
+        let recovered = recover(self.files, folder, scan, &mut |commit| {
+            self.take(commit).map_err(|error| {
+                failed = Some(error);
+                OpenError::io(folder)(io::ErrorKind::Interrupted.into())
+            })
+        });
+        if let Some(error) = failed {
+            return Ok(Err(error));
+        }
+        let recovered = recovered?;
+        let (last, durable) = (recovered.last, self.checkpoint.position);
+        if last < durable {
+            return Err(self.damaged(format!("it ends at commit {last}, but commit {durable} was on disk")));
+        }
+        for (number, live) in self.checkpoint.live.iter().filter(|(_, live)| **live > 0) {
+            let missing = || self.damaged(format!("segment {number} is missing and contains live rows"));
+            let segment = recovered.segments.get(number).ok_or_else(missing)?;
+            segment.live.store(*live, Ordering::Relaxed);
+        }
+        Ok(Ok((recovered, self.rows)))
+    }
+
+    fn take(&mut self, commit: Commit) -> Result<(), IndexError> {
+        if commit.first <= self.checkpoint.position {
+            return Ok(());
+        }
+        let live = &mut self.checkpoint.live;
+        // This commit may be in the page cache alone, but it proves that those before it are durable.
+        if self.index.is_memtable_full() {
+            let before = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
+            // A step writes several times as much as a checkpoint. A start must not wait for a whole merge.
+            if self.index.checkpoint(before)? && self.index.merge_step()? {
+                self.index.merge_step()?;
+            }
+        }
+        for (key, entry) in entries(commit)? {
+            if let Some(old) = self.index.set(&key, entry.as_ref())? {
+                let live = live.entry(old.place.segment).or_default();
+                let left = live.checked_sub(u64::from(old.place.bytes));
+                *live = left.ok_or_else(|| IndexError::new("its counts of live bytes do not match its entries"))?;
+            }
+            if let Some(Entry { place, .. }) = entry {
+                *live.entry(place.segment).or_default() += u64::from(place.bytes);
+            }
+            self.rows += 1;
+        }
+        Ok(())
+    }
+}
+
+/// The index entries for the rows of a commit, and `None` for removals. A corrupt row has an entry: it is not absent.
+pub(crate) fn entries(commit: Commit) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
+    let place = |offset, bytes| LogPosition::new(commit.segment.segment, commit.start, offset, bytes);
+    let mut entries = Vec::with_capacity(commit.rows.len());
+    for row in commit.rows {
+        let place = place(row.offset, row.bytes)?;
+        let entry = row.change.into_value().map(|value| Entry::new(&row.key, place, &value));
+        entries.push((row.key, entry));
+    }
+    for record in commit.corrupt {
+        let place = place(record.offset, record.bytes)?;
+        entries.push((record.key, Some(Entry { place, value: None })));
+    }
+    Ok(entries)
+}

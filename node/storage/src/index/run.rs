@@ -1,0 +1,143 @@
+//! A run: tables whose keys follow one another.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::entry::Slot;
+use super::filter::Hashed;
+use super::table::{Table, TableWriter};
+use super::{Index, IndexError};
+use crate::files::OpenFor;
+
+/// See the module. The manifest has summaries in place of tables.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Run<T = Arc<Table>> {
+    pub(super) tables: Vec<T>,
+    /// Keys below this one were merged into another run, and do not count here.
+    pub(super) from: Vec<u8>,
+    /// So many of the next runs are being merged into this one.
+    pub(super) inputs: usize,
+}
+
+impl<T> Run<T> {
+    /// The same run with its tables in another form.
+    pub(super) fn with<U>(&self, tables: Vec<U>) -> Run<U> {
+        Run {
+            tables,
+            from: self.from.clone(),
+            inputs: self.inputs,
+        }
+    }
+}
+
+impl Run {
+    pub(super) fn new(tables: Vec<Arc<Table>>, inputs: usize) -> Self {
+        let from = Vec::new();
+        Self { tables, from, inputs }
+    }
+
+    /// The tables that have this key or later ones.
+    pub(super) fn tables_from(&self, key: &[u8]) -> &[Arc<Table>] {
+        &self.tables[self.tables.partition_point(|table| *table.summary.last < *key)..]
+    }
+
+    pub(super) fn get(&self, key: &[u8], hashed: Hashed) -> Result<Option<Bytes>, IndexError> {
+        match self.tables_from(key).first() {
+            Some(table) if *table.summary.first <= *key && *self.from <= *key => table.get(key, hashed),
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.tables.iter().map(|table| table.bytes()).sum()
+    }
+
+    pub(super) fn slots(&self) -> u64 {
+        self.tables.iter().map(|table| table.summary.slots).sum()
+    }
+}
+
+/// Writes tables of keys in rising order. They are removed when it is dropped, unless they were kept.
+pub(super) struct RunWriter<'a> {
+    index: &'a Index,
+    unfinished: Option<TableWriter>,
+    tables: Vec<Arc<Table>>,
+    /// The numbers of the files that it made.
+    made: Vec<u64>,
+}
+
+impl<'a> RunWriter<'a> {
+    pub(super) fn new(index: &'a Index) -> Self {
+        Self {
+            index,
+            unfinished: None,
+            tables: Vec::new(),
+            made: Vec::new(),
+        }
+    }
+
+    pub(super) fn files_made(&self) -> u64 {
+        self.made.len() as u64
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], slot: Slot<'_>) -> io::Result<()> {
+        let sizes = self.index.sizes;
+        let table = self
+            .unfinished
+            .get_or_insert_with(|| TableWriter::new(sizes.page_bytes));
+        table.add(key, slot);
+        if table.bytes() >= sizes.table_bytes {
+            self.finish_table()?;
+        }
+        Ok(())
+    }
+
+    /// Takes a table of another run as it is.
+    pub(super) fn add_table(&mut self, table: Arc<Table>) -> io::Result<()> {
+        self.finish_table()?;
+        self.tables.push(table);
+        Ok(())
+    }
+
+    fn finish_table(&mut self) -> io::Result<()> {
+        let Some(table) = self.unfinished.take() else {
+            return Ok(());
+        };
+        let (folder, number) = (
+            &self.index.folder,
+            self.index.next_table.fetch_add(1, Ordering::Relaxed),
+        );
+        let (summary, data) = table.finish(number);
+        let file = folder.files.open(&folder.table(number), OpenFor::Create)?;
+        self.made.push(number);
+        file.write_at(0, &data)?;
+        file.sync_data()?;
+        self.tables.push(Table::open(folder, summary)?);
+        Ok(())
+    }
+
+    /// All tables; they are on disk.
+    pub(super) fn finish(&mut self) -> io::Result<Vec<Arc<Table>>> {
+        self.finish_table()?;
+        self.index.folder.files.sync_folder(&self.index.folder.path)?;
+        Ok(std::mem::take(&mut self.tables))
+    }
+
+    /// The manifest names them.
+    pub(super) fn keep(mut self) {
+        self.made.clear();
+    }
+}
+
+impl Drop for RunWriter<'_> {
+    fn drop(&mut self) {
+        for number in &self.made {
+            // What stays is removed by the next start.
+            let _ = self.index.folder.files.remove(&self.index.folder.table(*number));
+        }
+    }
+}

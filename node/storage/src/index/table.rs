@@ -1,0 +1,241 @@
+//! A table: a file of sorted slots that is written once.
+//!
+//! It is a tree of [`Page`]s. A branch has the last key of each child, and a [`Link`] to it; behind a link to a leaf stands the
+//! filter of its keys. Links have checksums, and the link to the root is in the manifest. So a page that is read is the one
+//! that was written there. Each page is compressed by itself.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::get_frame_content_size;
+
+use super::IndexError;
+use super::cache::Cache;
+use super::entry::Slot;
+use super::filter::{Hashed, filter};
+use super::page::{Page, PageWriter};
+use crate::files::{FileHandle, Files, OpenFor};
+
+const LINK_BYTES: usize = 12;
+/// Below zero zstd only looks for what repeats, as the names of headers do. Such a page is unpacked about as fast as it is read.
+const COMPRESSION_LEVEL: i32 = -1;
+
+thread_local! {
+    /// Making one takes longer than unpacking a page.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+/// What all tables of an index share.
+pub(super) struct Folder {
+    pub(super) files: Arc<dyn Files>,
+    pub(super) path: PathBuf,
+    pub(super) cache: Cache,
+}
+
+impl Folder {
+    pub(super) fn table(&self, number: u64) -> PathBuf {
+        self.path.join(format!("{number:08}.table"))
+    }
+}
+
+/// Where a page is.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct Link {
+    offset: u32,
+    bytes: u32,
+    sum: u32,
+}
+
+impl Link {
+    fn encode(self, filter: &[u8]) -> Vec<u8> {
+        let numbers = [self.offset, self.bytes, self.sum].map(u32::to_le_bytes);
+        [numbers.as_flattened(), filter].concat()
+    }
+
+    fn decode(value: &[u8]) -> Self {
+        let (numbers, _) = value.as_chunks();
+        let [offset, bytes, sum] = [0, 1, 2].map(|number| u32::from_le_bytes(numbers[number]));
+        Self { offset, bytes, sum }
+    }
+}
+
+/// What the manifest says of a table.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) number: u64,
+    pub(super) first: Vec<u8>,
+    pub(super) last: Vec<u8>,
+    pub(super) slots: u64,
+    /// Slots that a merge of everything would drop because of this table: its removals, and those that it hides.
+    pub(super) garbage: u64,
+    root: Link,
+    /// Branches on the way to a leaf.
+    pub(super) depth: usize,
+}
+
+/// See the module.
+pub(super) struct Table {
+    pub(super) summary: Summary,
+    pub(super) root: Page,
+    file: Arc<dyn FileHandle>,
+    folder: Arc<Folder>,
+}
+
+/// Whether a page is likely to be wanted again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Again,
+    Once,
+}
+
+impl Table {
+    pub(super) fn open(folder: &Arc<Folder>, summary: Summary) -> io::Result<Arc<Self>> {
+        let file = folder.files.open(&folder.table(summary.number), OpenFor::Read)?;
+        Ok(Arc::new(Self {
+            root: read(file.as_ref(), summary.root)?,
+            summary,
+            file,
+            folder: folder.clone(),
+        }))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        u64::from(self.summary.root.offset) + u64::from(self.summary.root.bytes)
+    }
+
+    /// The slot of a key that is not above the last one.
+    pub(super) fn get(&self, key: &[u8], hashed: Hashed) -> Result<Option<Bytes>, IndexError> {
+        let mut below = None;
+        for depth in (0..self.summary.depth).rev() {
+            let branch = below.as_ref().unwrap_or(&self.root);
+            let link = branch.value(branch.seek(key));
+            if depth == 0 && !hashed.may_be_in(&link[LINK_BYTES..]) {
+                return Ok(None);
+            }
+            below = Some(self.child(link, Wanted::Again)?);
+        }
+        let leaf = below.as_ref().unwrap_or(&self.root);
+        let number = leaf.seek(key);
+        let [prefix, rest] = leaf.key(number);
+        Ok((key.strip_prefix(prefix) == Some(rest)).then(|| leaf.0.slice_ref(leaf.value(number))))
+    }
+
+    /// The page that a value of a branch leads to. A table that cannot be read is removed, so that the next start misses it.
+    pub(super) fn child(&self, link: &[u8], wanted: Wanted) -> Result<Page, IndexError> {
+        let link = Link::decode(link);
+        let id = (self.summary.number, link.sum, link.offset);
+        if let Some(page) = self.folder.cache.get(id) {
+            return Ok(page);
+        }
+        let page = read(self.file.as_ref(), link).map_err(|error| {
+            let path = self.folder.table(self.summary.number);
+            let _ = self.folder.files.remove(&path);
+            let path = path.display();
+            IndexError::new(format!("{path}: {error}; the next start rebuilds it from the log"))
+        })?;
+        if wanted == Wanted::Again {
+            self.folder.cache.keep(id, page.clone());
+        }
+        Ok(page)
+    }
+}
+
+fn read(file: &dyn FileHandle, link: Link) -> io::Result<Page> {
+    let data = file.read_at(u64::from(link.offset), link.bytes as usize)?;
+    if data.len() != link.bytes as usize || crc32fast::hash(&data) != link.sum {
+        let what = format!("the page at byte {} is corrupt", link.offset);
+        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+    }
+    let bytes = get_frame_content_size(&data).ok().flatten().unwrap_or(0) as usize;
+    let page = DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress(&data, bytes))?;
+    Ok(Page(page.into()))
+}
+
+/// Makes the bytes of a table from keys in rising order.
+pub(super) struct TableWriter {
+    page_bytes: usize,
+    summary: Summary,
+    data: Vec<u8>,
+    compressor: Compressor<'static>,
+    /// The unfinished page of each level, the leaf first.
+    pages: Vec<PageWriter>,
+}
+
+impl TableWriter {
+    pub(super) fn new(page_bytes: usize) -> Self {
+        Self {
+            page_bytes,
+            summary: Summary::default(),
+            data: Vec::new(),
+            compressor: Compressor::new(COMPRESSION_LEVEL).expect("zstd has this level"),
+            pages: Vec::new(),
+        }
+    }
+
+    /// Bytes of finished pages.
+    pub(super) fn bytes(&self) -> u64 {
+        self.data.len() as u64
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], slot: Slot<'_>) {
+        if self.summary.slots == 0 {
+            self.summary.first = key.to_vec();
+        }
+        self.summary.slots += 1;
+        self.summary.garbage += u64::from(slot.hides()) + u64::from(!slot.is_live());
+        self.add_at(0, key, slot.0);
+    }
+
+    fn add_at(&mut self, level: usize, key: &[u8], value: &[u8]) {
+        if level == self.pages.len() {
+            self.pages.push(PageWriter::default());
+        }
+        while !self.pages[level].try_add(key, value, self.page_bytes) {
+            self.link_page(level);
+        }
+    }
+
+    /// Finishes a page, and tells its parent.
+    fn link_page(&mut self, level: usize) {
+        let filter = (level == 0).then(|| filter(self.pages[level].keys()));
+        let (last, link) = self.finish_page(level);
+        self.add_at(level + 1, &last, &link.encode(&filter.unwrap_or_default()));
+    }
+
+    fn finish_page(&mut self, level: usize) -> (Vec<u8>, Link) {
+        let (page, offset) = (&mut self.pages[level], self.data.len());
+        let last = page.keys().next_back().unwrap_or_default().to_vec();
+        let packed = self.compressor.compress(&page.finish());
+        self.data.extend(packed.expect("any bytes can be compressed"));
+        let short = |bytes| u32::try_from(bytes).expect("a table has some megabytes");
+        let link = Link {
+            offset: short(offset),
+            bytes: short(self.data.len() - offset),
+            sum: crc32fast::hash(&self.data[offset..]),
+        };
+        (last, link)
+    }
+
+    /// The table, which has a slot, under this number.
+    pub(super) fn finish(mut self, number: u64) -> (Summary, Vec<u8>) {
+        let mut depth = 0;
+        while depth + 1 < self.pages.len() {
+            self.link_page(depth);
+            depth += 1;
+        }
+        let (last, root) = self.finish_page(depth);
+        let summary = Summary {
+            number,
+            last,
+            root,
+            depth,
+            ..self.summary
+        };
+        (summary, self.data)
+    }
+}

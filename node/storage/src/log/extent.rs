@@ -1,0 +1,131 @@
+//! The file `segments`: a durable record of which segments the log must have, and how long the newest one is.
+//!
+//! The log alone cannot reveal the loss of its oldest or newest segment, or of its tail: what remains looks like a log that was
+//! cleaned, or cut off by a crash. This record is synced before a segment is removed or shortened, and before a commit in newly
+//! reserved space is acknowledged. It also follows the newest durable position without a sync, which can only make it lag.
+//!
+//! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space.
+//! Versions that do not maintain it still count their starts in the log, which shows that the record is out of date.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::format::{decode_note, encode_note};
+use super::recovery::Recovered;
+use crate::files::{FileHandle, Files, OpenFor, read_file, replace_file};
+use crate::sync::{Mutex, PoisonError};
+
+const EXTENT_FILE: &str = "segments";
+const EXTENT_FORMAT: u8 = 1;
+
+/// Lower bounds on what the log holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extent {
+    /// Segments before this one were cleaned.
+    #[serde(with = "postcard::fixint::le")]
+    pub oldest: u64,
+    /// The log reaches this segment.
+    #[serde(with = "postcard::fixint::le")]
+    pub newest: u64,
+    /// The file of that segment is at least this long.
+    #[serde(with = "postcard::fixint::le")]
+    pub(crate) newest_bytes: u64,
+    /// The log reaches this position.
+    #[serde(with = "postcard::fixint::le")]
+    pub durable: u64,
+    /// How often the store had been opened when this was recorded.
+    #[serde(with = "postcard::fixint::le")]
+    pub starts: u64,
+}
+
+/// The open file.
+pub(crate) struct ExtentFile {
+    file: Arc<dyn FileHandle>,
+    recorded: Mutex<Extent>,
+}
+
+impl Extent {
+    /// The record of the row store in `folder`, unless it is missing or corrupt.
+    pub fn read(files: &dyn Files, folder: &Path) -> io::Result<Option<Self>> {
+        let data = read_file(files, &path(folder))?.filter(|data| !data.is_empty());
+        let Some(data) = data else { return Ok(None) };
+        let extent = decode_note(EXTENT_FORMAT, &data);
+        if extent.is_none() {
+            tracing::warn!(file = %path(folder).display(), "the list of log segments is corrupt and will be rebuilt");
+        }
+        Ok(extent)
+    }
+
+    /// Describes segments that are missing at the old end of the log.
+    pub(crate) fn missing_head(&self, log: &Recovered) -> Option<String> {
+        let first = *log.segments.keys().next()?;
+        (self.is_current(log) && first > self.oldest).then(|| missing(self.oldest, first - 1))
+    }
+
+    /// Describes segments or commits that are missing at the new end of the log.
+    pub(crate) fn missing_tail(&self, log: &Recovered) -> io::Result<Option<String>> {
+        let Some((&last, segment)) = log.segments.last_key_value() else {
+            return Ok(Some(missing(self.oldest, self.newest)));
+        };
+        let bytes = segment.file.size()?;
+        // A seal is overwritten by the next commit, so nothing followed one that is still there.
+        let is_truncated = self.is_current(log) && last == self.newest && bytes < self.newest_bytes && !log.is_sealed();
+        Ok(if last < self.newest {
+            Some(missing(last + 1, self.newest))
+        } else if is_truncated {
+            let expected = self.newest_bytes;
+            Some(format!("{last:08}.log was truncated from {expected} to {bytes} bytes"))
+        } else {
+            (log.last < self.durable).then(|| {
+                format!(
+                    "the log ends at commit {}, but commit {} was durable",
+                    log.last, self.durable
+                )
+            })
+        })
+    }
+
+    /// Whether every run that wrote to the log maintained the record.
+    pub(crate) fn is_current(&self, log: &Recovered) -> bool {
+        log.starts <= self.starts
+    }
+}
+
+impl ExtentFile {
+    /// Replaces the file of the row store in `folder`, because a sync of the old one may have failed. The new file durably holds
+    /// `extent`, or is empty if no segment is known to be durable.
+    pub fn open(files: &dyn Files, folder: &Path, extent: Extent) -> io::Result<Self> {
+        let record = (extent.newest > 0).then(|| encode_note(EXTENT_FORMAT, &extent));
+        replace_file(files, &path(folder), &record.unwrap_or_default())?;
+        let file = files.open(&path(folder), OpenFor::Write)?;
+        let recorded = Mutex::new(extent);
+        Ok(ExtentFile { file, recorded })
+    }
+
+    /// Changes the record, and returns when the change is durable.
+    pub fn record(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
+        self.write(change)?;
+        self.file.sync_data()
+    }
+
+    /// Changes the record without waiting for the disk.
+    pub fn write(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
+        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut recorded);
+        self.file.write_at(0, &encode_note(EXTENT_FORMAT, &*recorded))
+    }
+}
+
+fn path(folder: &Path) -> PathBuf {
+    folder.join(EXTENT_FILE)
+}
+
+fn missing(from: u64, to: u64) -> String {
+    match from == to {
+        true => format!("{from:08}.log is missing"),
+        false => format!("{from:08}.log to {to:08}.log are missing"),
+    }
+}

@@ -1,0 +1,250 @@
+//! Appending to the commit log.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use trellis_env::Random;
+
+use super::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader};
+use super::parity::Parity;
+use super::{AppendError, Log, LogPosition, Placed, Segment};
+use crate::files::is_temporary;
+use crate::rows::{Batch, Change, Position};
+use crate::sync::Ordering;
+
+/// How far the last segment is extended at a time, so that most commits change no file length: on ext4 that is the
+/// difference between one and two waits for the disk.
+const RESERVE_STEP_BYTES: u64 = 4 << 20;
+
+/// The end of the log, for its only writer.
+pub(crate) struct Tail {
+    segment: Arc<Segment>,
+    reserved: u64,
+    /// Whether the extent has this segment, its reserved length and this start.
+    is_recorded: bool,
+    /// The next position.
+    pub next: u64,
+    pub starts: u64,
+    segment_bytes: u64,
+    random: Arc<dyn Random>,
+    group: Vec<u8>,
+}
+
+impl Tail {
+    /// The end of a chain with `starts` starts whose next position is `next`. Creates the first segment if there is none.
+    pub fn open(log: &Log, starts: u64, next: u64, segment_bytes: u64, random: Arc<dyn Random>) -> io::Result<Self> {
+        let last = log.segments().pop();
+        let segment = match last {
+            Some(segment) => segment,
+            None => {
+                let header = fresh_header(1, starts, next, 0, random.as_ref());
+                log.add_segment(header, reserve_step(segment_bytes))?
+            }
+        };
+        Ok(Self {
+            reserved: segment.file.size()?,
+            segment,
+            is_recorded: false,
+            next,
+            starts,
+            segment_bytes,
+            random,
+            group: Vec::new(),
+        })
+    }
+
+    /// Appends the batches, which continue the log's positions, as one group, and returns when they are on disk.
+    pub fn append(&mut self, log: &Log, batches: &[(Position, Arc<Batch>)]) -> Result<Vec<Placed>, AppendError> {
+        self.make_room(log)?;
+        let start = self.segment.used();
+        let mut placed = Vec::new();
+        self.group.clear();
+        self.group.resize(GROUP_HEADER_BYTES, 0);
+        let (mut parity, mut last_batch) = (Parity::new(self.segment_bytes), 0);
+        for batch in &last_changes(batches) {
+            last_batch = self.group.len();
+            let offsets = format::encode_batch(batch, &mut self.group);
+            for ((key, change), (offset, bytes)) in batch.iter().zip(offsets) {
+                parity.add(
+                    &self.group[GROUP_HEADER_BYTES..],
+                    key,
+                    offset - GROUP_HEADER_BYTES,
+                    bytes,
+                );
+                let place = LogPosition::new(self.segment.header.segment, start, offset, bytes)?;
+                placed.push(Placed {
+                    key: key.clone(),
+                    row: change.clone().into_value().map(|value| (place, value)),
+                });
+            }
+        }
+        let batches = u32::try_from(batches.len()).map_err(io::Error::other)?;
+        let extend = |key: Bytes| format::extend_batch(last_batch, &key, &Change::Remove, &mut self.group);
+        let parity_bytes = parity.finish().map_or(0, extend);
+        self.write_group(log, GroupKind::Rows { batches }, parity_bytes)?;
+        Ok(placed)
+    }
+
+    /// Appends that the store was opened once more.
+    pub(crate) fn append_start(&mut self, log: &Log) -> Result<(), AppendError> {
+        // A new segment must not count this start before its commit exists: peers rely on one commit for each start.
+        self.make_room(log)?;
+        self.starts += 1;
+        self.group.clear();
+        self.group.resize(GROUP_HEADER_BYTES, 0);
+        let starts = u32::try_from(self.starts).map_err(io::Error::other)?;
+        self.write_group(log, GroupKind::Start { starts }, 0)
+    }
+
+    /// Completes the group in the buffer with its header and makes it durable.
+    fn write_group(&mut self, log: &Log, kind: GroupKind, parity_bytes: u32) -> Result<(), AppendError> {
+        let payload = &self.group[GROUP_HEADER_BYTES..];
+        let payload_bytes = u32::try_from(payload.len()).map_err(io::Error::other)?;
+        let header = GroupHeader {
+            first: self.next,
+            kind,
+            payload_bytes,
+            payload_sum: crc32fast::hash(payload),
+            parity_bytes,
+        };
+        self.group[..GROUP_HEADER_BYTES].copy_from_slice(&header.encode(&self.segment.header.salt));
+        let start = self.segment.used();
+        let end = start + self.group.len() as u64;
+        let sealed_end = end + GROUP_HEADER_BYTES as u64;
+        if sealed_end > self.reserved {
+            let reserved = sealed_end.next_multiple_of(reserve_step(self.segment_bytes));
+            self.segment.file.reserve(reserved)?;
+            (self.reserved, self.is_recorded) = (reserved, false);
+        }
+        self.segment.file.write_at(start, &self.group)?;
+        // After a failed sync nothing is known about what is on disk, no matter why it failed.
+        self.segment.file.sync_data().map_err(AppendError::Failed)?;
+        self.segment.end.store(end, Ordering::Relaxed);
+        self.next = header.last() + 1;
+        if !self.is_recorded {
+            let bytes = self.segment.file.size().map_err(AppendError::Failed)?;
+            match self.record(log, bytes) {
+                Ok(()) => self.is_recorded = true,
+                // A copy-on-write file system needs space even for an overwrite. The next commit retries.
+                Err(error) if is_temporary(&error) => {}
+                Err(error) => return Err(AppendError::Failed(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Durably records that the log reaches the current position, in a file of at least `bytes`.
+    fn record(&self, log: &Log, bytes: u64) -> io::Result<()> {
+        log.extent.record(|extent| {
+            (extent.newest, extent.newest_bytes) = (self.segment.header.segment, bytes);
+            (extent.durable, extent.starts) = (self.next - 1, self.starts);
+        })
+    }
+
+    /// Notes behind the last group that it is on disk. Whether the note gets there before a power cut does not matter.
+    pub fn seal(&self, log: &Log) -> io::Result<()> {
+        let noted = log.extent.write(|extent| extent.durable = self.next - 1);
+        noted.or_else(|error| if is_temporary(&error) { Ok(()) } else { Err(error) })?;
+        let end = self.segment.used();
+        if end + GROUP_HEADER_BYTES as u64 > self.reserved {
+            return Ok(());
+        }
+        let header = GroupHeader {
+            first: self.next,
+            kind: GroupKind::Seal,
+            payload_bytes: 0,
+            payload_sum: 0,
+            parity_bytes: 0,
+        };
+        self.segment
+            .file
+            .write_at(end, &header.encode(&self.segment.header.salt))
+    }
+
+    /// Makes the seal durable, so that corruption of the last commit is never taken for a torn write.
+    pub(crate) fn sync_seal(&self) -> io::Result<()> {
+        self.segment.file.sync_data()
+    }
+
+    /// Goes on to a new segment when the current one is full.
+    fn make_room(&mut self, log: &Log) -> Result<(), AppendError> {
+        let end = self.segment.used();
+        if end < self.segment_bytes {
+            return Ok(());
+        }
+        self.is_recorded = false;
+        self.record(log, end)?;
+        // The room that was reserved and not used goes back; should a power cut undo this, zeros remain at the end.
+        self.segment.file.truncate(end)?;
+        self.reserved = end;
+        let next = self.segment.header.segment + 1;
+        let header = fresh_header(next, self.starts, self.next, end, self.random.as_ref());
+        self.segment = log.add_segment(header, reserve_step(self.segment_bytes))?;
+        self.reserved = self.segment.file.size()?;
+        Ok(())
+    }
+}
+
+/// The batches of a group without the changes that later ones replace. A group is on disk whole or not at all, so nobody misses
+/// them; and every write to a bucket changes the row that has its usage.
+fn last_changes(batches: &[(Position, Arc<Batch>)]) -> Vec<Batch> {
+    let mut later = BTreeSet::new();
+    let mut kept = vec![Batch::new(); batches.len()];
+    for ((_, batch), kept) in batches.iter().zip(&mut kept).rev() {
+        kept.extend(batch.iter().rev().filter(|(key, _)| later.insert(key)).cloned());
+        kept.reverse();
+    }
+    kept
+}
+
+/// How far a segment is extended at a time.
+pub(crate) fn reserve_step(segment_bytes: u64) -> u64 {
+    RESERVE_STEP_BYTES.min(segment_bytes)
+}
+
+fn fresh_header(segment: u64, starts: u64, first: u64, previous_bytes: u64, random: &dyn Random) -> SegmentHeader {
+    let mut salt = [0; 16];
+    random.fill(&mut salt);
+    SegmentHeader {
+        segment,
+        salt,
+        starts,
+        first,
+        previous_bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::path::Path;
+
+    use super::*;
+    use crate::log::{segment_number, segment_path};
+    use crate::rows::Change;
+    use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    proptest! {
+        #[test]
+        fn a_group_has_the_last_change_of_each_key_and_no_other(rows in any::<[[(bool, bool, Option<u8>); 3]; 4]>()) {
+            let row = |(a, b, value): (bool, bool, Option<u8>)| {
+                let change = value.map_or(Change::Remove, |value| Change::Put(vec![value].into()));
+                (Bytes::from(vec![u8::from(a), u8::from(b)]), change)
+            };
+            let group = rows.map(|batch| (Position::default(), Arc::new(batch.map(row).to_vec())));
+            let kept = last_changes(&group);
+            let last: BTreeMap<_, _> = rows.concat().into_iter().map(row).collect();
+            prop_assert_eq!((kept.len(), kept.concat().len()), (group.len(), last.len()));
+            prop_assert_eq!(kept.concat().into_iter().collect::<BTreeMap<_, _>>(), last);
+        }
+
+        #[test]
+        fn a_segment_is_found_by_its_name(number in any::<u64>()) {
+            let path = segment_path(Path::new("log"), number);
+            let name = path.file_name().and_then(|name| name.to_str()).unwrap();
+            prop_assert_eq!(segment_number(name), Some(number));
+        }
+    }
+}

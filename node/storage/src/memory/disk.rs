@@ -1,0 +1,311 @@
+//! What outlives the crashes of a simulated process: the disk with its rows.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use fastrand::Rng;
+use trellis_env::Random;
+
+use super::damage::{FileDamage, StoreFile};
+use super::files::SimDisk;
+use super::power_loss::{LOSSES, Loss};
+use crate::dirty::Group;
+use crate::engine::{Engine, Opened, RowsConfig, Step};
+use crate::files::{Files, read_file};
+use crate::folder::OpenError;
+use crate::rows::{Batch, Change, KEYS_END};
+
+/// Segments at the end of the log that never rot: what is found behind a commit proves that it was on disk, and the last
+/// one may be taken for torn.
+const SEGMENTS_SPARED: usize = 2;
+/// A disk that fails does so at one of the next changes, of which a commit has two.
+const FAILS_WITHIN: usize = 4;
+
+/// What a simulated crash leaves behind. Clones are the same disk.
+#[derive(Clone)]
+pub struct MemoryDisk(Arc<Mutex<Contents>>);
+
+struct Contents {
+    files: SimDisk,
+    sizes: RowsConfig,
+    /// The rows on disk, for tests that look behind the back of the store.
+    durable: BTreeMap<Bytes, Bytes>,
+    process: Option<Arc<Process>>,
+    /// The data format. It is above all real formats unless a test sets it.
+    format: u32,
+}
+
+/// The engine of a store that is open, and what it is writing.
+pub struct Process {
+    pub(crate) engine: Engine,
+    writing: Mutex<Option<Group>>,
+}
+
+impl MemoryDisk {
+    /// An empty disk. Segments of the log on it are short, so that they change and are cleaned all the time.
+    pub fn new() -> Self {
+        Self::with(RowsConfig {
+            min_free_bytes: 1 << 20,
+            reserve_bytes: 768 << 10,
+            segment_bytes: 16 << 10,
+            waste_bytes: 16 << 10,
+            cache_bytes: 64 << 10,
+        })
+    }
+
+    /// An empty disk for a store of these sizes.
+    pub fn with(sizes: RowsConfig) -> Self {
+        Self::holding(SimDisk::new(), sizes, BTreeMap::new())
+    }
+
+    fn holding(files: SimDisk, sizes: RowsConfig, durable: BTreeMap<Bytes, Bytes>) -> Self {
+        Self(Arc::new(Mutex::new(Contents {
+            files,
+            sizes,
+            durable,
+            process: None,
+            format: u32::MAX,
+        })))
+    }
+
+    pub(super) fn format(&self) -> u32 {
+        self.contents().format
+    }
+
+    /// Sets the data format, which later rows raise as in a real directory.
+    pub fn set_format(&self, format: u32) {
+        self.contents().format = format;
+    }
+
+    /// Ends the store that uses the disk: what is not durable is lost.
+    pub fn crash(&self) {
+        let mut contents = self.contents();
+        contents.end_process();
+        let steps = contents.files.steps();
+        contents.lose(steps, Loss::Everything, 0);
+    }
+
+    /// Ends the store that uses the disk as a power cut would: in the middle of whatever it was writing. What is left of
+    /// that, and of all that was not synced, is drawn from `seed`.
+    pub fn cut_power(&self, seed: u64) {
+        let mut random = Rng::with_seed(seed);
+        let (mut contents, steps) = self.end_midway(&mut random);
+        let loss = LOSSES[random.usize(..LOSSES.len())];
+        contents.lose(steps, loss, random.u64(..));
+    }
+
+    /// Ends the store that uses the disk as `kill -9` would, at a moment drawn from `seed`. The next one reads what this one
+    /// wrote, whether it is on the disk or not, as long as the cache has it.
+    pub fn kill(&self, seed: u64) {
+        let mut random = Rng::with_seed(seed);
+        let (mut contents, steps) = self.end_midway(&mut random);
+        contents.files = contents.files.after_kill(steps);
+        if random.bool() {
+            contents.files.forget_cache();
+        }
+    }
+
+    /// Ends the store in one of these two ways.
+    pub fn end(&self, seed: u64) {
+        match Rng::with_seed(!seed).bool() {
+            true => self.cut_power(seed),
+            false => self.kill(seed),
+        }
+    }
+
+    /// Ends the process after some steps of what it was about to do; says after how many.
+    fn end_midway(&self, random: &mut Rng) -> (MutexGuard<'_, Contents>, usize) {
+        let mut contents = self.contents();
+        let before = contents.files.steps();
+        if let Some(process) = &contents.process {
+            process.end_write();
+            process.engine.settle_step();
+            process.engine.clean_step();
+        }
+        contents.end_process();
+        let steps = random.usize(before..=contents.files.steps());
+        (contents, steps)
+    }
+
+    /// Starts a store on what the disk holds; ends the one that used it before, as a crash would.
+    pub fn open(&self, random: Arc<dyn Random>) -> Result<(Arc<Process>, Opened), OpenError> {
+        if self.contents().process.is_some() {
+            self.crash();
+        }
+        let mut contents = self.contents();
+        let (files, sizes) = (Arc::new(contents.files.clone()), contents.sizes.clone());
+        let open = || Engine::open(files.clone(), Path::new("/"), sizes.clone(), random.clone());
+        let (mut engine, mut opened) = open()?;
+        let rows = match engine.scan(&[], &KEYS_END, usize::MAX) {
+            // A corrupt index fails the store once, and is rebuilt by the restart that follows.
+            Err(_) => {
+                (engine, opened) = open()?;
+                engine.scan(&[], &KEYS_END, usize::MAX)
+            }
+            rows => rows,
+        };
+        let rows = rows.map_err(|error| OpenError::Damaged {
+            folder: "/".into(),
+            what: error.to_string(),
+        })?;
+        contents.durable = rows.value.into_iter().collect();
+        contents.files.forget_synced();
+        let process = Arc::new(Process {
+            engine,
+            writing: Mutex::new(None),
+        });
+        contents.process = Some(process.clone());
+        Ok((process, opened))
+    }
+
+    /// Ends the write that `process` began, and notes what is durable since.
+    pub(super) fn end_write(&self, process: &Process) -> Step {
+        let mut contents = self.contents();
+        let (step, written) = process.end_write();
+        written.iter().for_each(|batch| contents.note(batch));
+        contents.files.forget_synced();
+        step
+    }
+
+    /// From now on the disk is (not) full, but for its reserve. A store sees it after its next commit.
+    pub fn set_full(&self, full: bool) {
+        let free = self.contents().sizes.min_free_bytes.saturating_sub(1);
+        self.set_free(if full { free } else { u64::MAX });
+    }
+
+    /// From now on so many bytes can be written and no more.
+    pub fn set_free(&self, bytes: u64) {
+        let contents = self.contents();
+        let in_use = contents.files.in_use();
+        contents.files.set_capacity(in_use.saturating_add(bytes));
+    }
+
+    /// One of the next changes fails, which closes the store.
+    pub fn fail_soon(&self, seed: u64) {
+        let successes = Rng::with_seed(seed).usize(..FAILS_WITHIN);
+        self.contents().files.fail_after(successes);
+    }
+
+    /// Flips a bit of an older commit, drawn from `seed`; says whether there is one. The bit stays flipped until the disk is
+    /// mended.
+    pub fn rot(&self, seed: u64) -> bool {
+        let (mut random, contents) = (Rng::with_seed(seed), self.contents());
+        let segments = contents.files.files(Path::new("/log"));
+        let older = segments.len().saturating_sub(SEGMENTS_SPARED);
+        let Some(path) = random.choice(&segments[..older]) else {
+            return false;
+        };
+        let bytes = contents.files.size(path).ok().flatten().unwrap_or(0);
+        let bit = random.u64(..=8 * bytes);
+        usize::try_from(bit).is_ok_and(|bit| contents.files.rot(path, bit).is_ok())
+    }
+
+    /// Permanently damages one file of this kind, drawn from `seed`. Returns its path, or `None` if there is no such file.
+    pub fn damage(&self, kind: StoreFile, damage: FileDamage, seed: u64) -> Option<PathBuf> {
+        let contents = self.contents();
+        contents.files.damage(kind, damage, &mut Rng::with_seed(seed)).ok()?
+    }
+
+    /// Flips a bit in every copy of `value` in the log. Returns whether there is one.
+    pub fn flip_bit_in(&self, value: &[u8]) -> bool {
+        let files = &self.contents().files;
+        let flip = |path: &PathBuf| {
+            let data = read_file(files, path).ok()??;
+            let at = data.windows(value.len()).position(|window| window == value)?;
+            files.rot(path, 8 * (at + value.len() / 2)).ok()
+        };
+        files.files(Path::new("/log")).iter().filter_map(flip).count() > 0
+    }
+
+    /// Nothing is rotten any more.
+    pub fn mend(&self) {
+        self.contents().files.mend();
+    }
+
+    /// The disk as somebody may have copied it now, to come back with it later.
+    pub fn copy(&self) -> Self {
+        let contents = self.contents();
+        let files = &contents.files;
+        let left = files.after_power_cut(files.steps(), Loss::Everything, 0);
+        Self::holding(left, contents.sizes.clone(), contents.durable.clone())
+    }
+
+    /// Loses a row that was settled, as a damaged index would; says whether it was there.
+    pub fn lose(&self, key: &[u8]) -> bool {
+        let contents = self.contents();
+        let process = contents.process.as_ref();
+        process.is_some_and(|process| {
+            process
+                .engine
+                .with_index(|index| index.set(key, None))
+                .is_ok_and(|lost| lost.is_some())
+        })
+    }
+
+    /// What a crash would leave under a key.
+    pub fn durable(&self, key: &[u8]) -> Option<Bytes> {
+        self.contents().durable.get(key).cloned()
+    }
+
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for MemoryDisk {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Contents {
+    fn end_process(&mut self) {
+        if let Some(process) = self.process.take() {
+            *process.writing() = None;
+            process.engine.abandon();
+        }
+    }
+
+    /// The power went after the first `steps`; the disk is as full as it was.
+    fn lose(&mut self, steps: usize, loss: Loss, seed: u64) {
+        let capacity = self.files.capacity();
+        self.files = self.files.after_power_cut(steps, loss, seed);
+        self.files.set_capacity(capacity);
+    }
+
+    fn note(&mut self, batch: &Batch) {
+        for (key, change) in batch {
+            match change {
+                Change::Put(value) => self.durable.insert(key.clone(), value.clone()),
+                Change::Remove => self.durable.remove(key),
+            };
+        }
+    }
+}
+
+impl Process {
+    /// Takes what waits for the disk; says whether there was anything. Nothing of it is on disk before the write ends.
+    pub(super) fn begin_write(&self) -> bool {
+        let group = self.engine.next_group();
+        let begins = group.is_some();
+        *self.writing() = group;
+        begins
+    }
+
+    /// Writes and syncs what was taken. Returns the batches that are durable since.
+    fn end_write(&self) -> (Step, Vec<Arc<Batch>>) {
+        let Some(group) = self.writing().take() else {
+            return (Step::Idle, Vec::new());
+        };
+        let step = self.engine.write(group.clone());
+        let durable = self.engine.durable_so_far();
+        let written = group.into_iter().filter(|(position, _)| *position <= durable);
+        (step, written.map(|(_, batch)| batch).collect())
+    }
+
+    fn writing(&self) -> MutexGuard<'_, Option<Group>> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

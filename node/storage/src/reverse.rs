@@ -1,0 +1,81 @@
+//! Finding the end of a range in a store that only scans forwards.
+
+use bytes::Bytes;
+
+use crate::rows::{Rows, RowsError};
+
+/// Returns a key from which at most `limit` rows remain before `to`: exactly `limit`, unless the range has fewer. `limit`
+/// must be positive, and the range must not change during the call.
+///
+/// This bisects the key space, so it scans `limit` keys about as many times as the logarithm of the range's size.
+pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> Result<Bytes, RowsError> {
+    let (mut wanted, mut high) = (limit, Bytes::copy_from_slice(to));
+    let mut first = rows.keys(from, to, wanted + 1)?.value;
+    if first.len() <= wanted {
+        return Ok(Bytes::copy_from_slice(from));
+    }
+    // `first` starts a range that ends at `high` and has more than `wanted` keys.
+    while wanted > 0 {
+        let middle = match first[1].starts_with(&first[0]) {
+            // These keys can be equal as fractions, so that no midpoint would separate them.
+            true => first[1].clone(),
+            false => midpoint(&first[0], &high).max(first[1].clone()),
+        };
+        let upper = rows.keys(&middle, &high, wanted + 1)?.value;
+        if upper.len() > wanted {
+            first = upper;
+        } else {
+            wanted -= upper.len();
+            high = middle;
+        }
+    }
+    Ok(high)
+}
+
+/// The mean of two keys, taken as fractions in base 256.
+fn midpoint(low: &[u8], high: &[u8]) -> Bytes {
+    let digit = |key: &[u8], at: usize| u16::from(key.get(at).copied().unwrap_or(0));
+    let (mut sum, mut carry) = (vec![0; low.len().max(high.len()) + 1], 0);
+    for (at, byte) in sum.iter_mut().enumerate().rev() {
+        let total = digit(low, at) + digit(high, at) + carry;
+        (*byte, carry) = (total as u8, total >> 8);
+    }
+    for byte in &mut sum {
+        let total = carry << 8 | u16::from(*byte);
+        (*byte, carry) = ((total >> 1) as u8, total & 1);
+    }
+    // Trailing zeros would sort the result after an equal fraction.
+    while sum.pop_if(|byte| *byte == 0).is_some() {}
+    sum.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::{Strategy, prop_assert_eq, proptest};
+    use proptest::sample::select;
+    use trellis_env::simulation::Simulation;
+
+    use super::*;
+    use crate::{Change, Flush, MemoryDisk, MemoryRows};
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        vec(select(&[0, 1, b'a', 0xfe, 0xff][..]), 1..5)
+    }
+
+    proptest! {
+        #[test]
+        fn the_last_keys_of_a_range_are_found(keys in btree_set(key(), 1..60), from in key(), to in key(), limit in 1..9_usize) {
+            let (from, to) = (from.clone().min(to.clone()), from.max(to));
+            let mut expected: Vec<Bytes> = keys.range(from.clone()..to.clone()).rev().take(limit).cloned().map(Bytes::from).collect();
+            expected.reverse();
+            let found = Simulation::run(1, |simulation| async move {
+                let (rows, _) = MemoryRows::open(&MemoryDisk::new(), simulation.node("node").env(), Flush::ByHand).unwrap();
+                rows.apply(keys.into_iter().map(|key| (key.into(), Change::Put(Bytes::new()))).collect()).unwrap();
+                let start = start_of_last(&rows, &from, &to, limit).unwrap();
+                rows.keys(&start, &to, 100).unwrap().value
+            });
+            prop_assert_eq!(found, expected);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! A disk of the real machine, with faults that are switched on and off.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::disks::rooted::RootedFiles;
+use crate::files::{FileHandle, Files, Inodes, OpenFor};
+
+/// What is wrong with a disk.
+#[derive(Default)]
+pub(super) struct Faults {
+    pub(super) reads_fail: AtomicBool,
+    pub(super) writes_fail: AtomicBool,
+    /// It is mounted so that nothing can be changed.
+    pub(super) read_only: AtomicBool,
+    pub(crate) full: AtomicBool,
+    /// Only the reserve of inodes is left.
+    pub(super) no_inodes: AtomicBool,
+    /// The machine has something else at the path of the disk, which this process does not see.
+    pub(super) detached: AtomicBool,
+}
+
+pub(super) struct Faulty {
+    pub(crate) inner: RootedFiles,
+    pub(super) faults: Arc<Faults>,
+}
+
+impl Faulty {
+    fn may_change(&self) -> io::Result<()> {
+        match self.faults.read_only.load(Ordering::Relaxed) {
+            true => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Files for Faulty {
+    fn create_folder(&self, path: &Path) -> io::Result<()> {
+        match self.inner.size(path)? {
+            Some(_) => Ok(()),
+            None => self.may_change().and_then(|()| self.inner.create_folder(path)),
+        }
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.inner.list(path)
+    }
+
+    fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {
+        let is_block = path.extension().is_none();
+        if mode != OpenFor::Read {
+            self.may_change()?;
+        }
+        match mode {
+            OpenFor::Read if is_block && self.faults.reads_fail.load(Ordering::Relaxed) => Err(fault()),
+            OpenFor::Write | OpenFor::Create if self.faults.writes_fail.load(Ordering::Relaxed) => Err(fault()),
+            OpenFor::Read | OpenFor::Write | OpenFor::Create => self.inner.open(path, mode),
+        }
+    }
+
+    fn size(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.inner.size(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.may_change()?;
+        self.inner.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.may_change()?;
+        self.inner.remove(path)
+    }
+
+    fn sync_folder(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_folder(path)
+    }
+
+    fn free_bytes(&self, path: &Path) -> io::Result<u64> {
+        match self.faults.full.load(Ordering::Relaxed) {
+            true => Ok(0),
+            false => self.inner.free_bytes(path),
+        }
+    }
+
+    fn inodes(&self) -> Option<Inodes> {
+        let (total, free) = (1000, Inodes::RESERVE - 1);
+        self.faults
+            .no_inodes
+            .load(Ordering::Relaxed)
+            .then_some(Inodes { total, free })
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.faults.read_only.load(Ordering::Relaxed)
+    }
+
+    fn is_at_its_path(&self) -> io::Result<bool> {
+        self.inner.is_at_its_path()
+    }
+
+    fn is_where_the_machine_has_it(&self) -> Option<bool> {
+        Some(!self.faults.detached.load(Ordering::Relaxed))
+    }
+}
+
+fn fault() -> io::Error {
+    io::Error::other("an injected fault")
+}

@@ -1,0 +1,375 @@
+//! The power goes at every step of a workload, with every class of loss; what is then found must be exactly the batches
+//! up to some position, and none that was answered as durable may be missing.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use trellis_env::tags::table::CORRUPT_KEYS;
+
+use super::subjects::{open_engine, small};
+use super::work::{Run, State, at_work, check, content, rows};
+use super::{Seeded, put, remove};
+use crate::engine::Step;
+use crate::files::{Files, OpenFor};
+use crate::log::format::{GROUP_HEADER_BYTES, GroupHeader, GroupKind};
+use crate::memory::{LOSSES, Loss, SimDisk};
+use crate::{Batch, OpenError, Room, RowsConfig, RowsError, Taking};
+
+#[test]
+fn every_step_can_be_the_last_before_the_power_goes() {
+    for seed in 0..6 {
+        let run = at_work(seed, 400);
+        for steps in 0..=run.disk.steps() {
+            for loss in LOSSES {
+                let left = run.disk.after_power_cut(steps, loss, seed ^ steps as u64);
+                check(
+                    &run,
+                    &left,
+                    run.answered(steps),
+                    &format!("seed {seed}, {steps} steps, {loss:?}"),
+                );
+            }
+        }
+        assert!(run.disk.files(Path::new("/log")).len() < 12, "the log is cleaned");
+        assert!(
+            !run.disk
+                .files(Path::new("/log"))
+                .contains(&PathBuf::from("/log/00000001.log")),
+            "from its old end"
+        );
+    }
+}
+
+#[test]
+fn the_power_may_go_again_during_recovery_and_after_it() {
+    for seed in 0..150 {
+        let random = Seeded::new(seed);
+        let run = at_work(seed, 60 + random.below(200));
+        let steps = random.below(run.disk.steps() + 1);
+        let loss = LOSSES[random.below(LOSSES.len())];
+        let left = run.disk.after_power_cut(steps, loss, seed);
+        let what = format!("seed {seed}, {steps} steps, {loss:?}");
+        let (engine, opened) = check(&run, &left, run.answered(steps), &what);
+        let first_found = opened.commit_counter - 1;
+
+        // A second life, which begins with what was found and a position for its own start.
+        let mut second = Run::next(left.clone(), engine, first_found, seed + 1);
+        for _ in 0..60 {
+            second.step();
+        }
+        for steps in 0..=left.steps() {
+            let loss = LOSSES[random.below(LOSSES.len())];
+            let again = left.after_power_cut(steps, loss, seed + steps as u64);
+            check(
+                &second,
+                &again,
+                second.answered(steps).max(first_found),
+                &format!("{what}, then {steps} steps, {loss:?}"),
+            );
+        }
+    }
+}
+
+#[test]
+fn a_failed_write_closes_the_store_and_loses_nothing_answered() {
+    for fails_after in 0..12 {
+        let mut run = at_work(fails_after as u64, 50);
+        run.disk.fail_after(fails_after);
+        for _ in 0..20 {
+            if run
+                .engine
+                .apply(vec![put("last", "one")])
+                .map(|at| run.applied.push((at, vec![put("last", "one")])))
+                .is_err()
+            {
+                break;
+            }
+            run.engine.write_step();
+            run.answer();
+        }
+        assert!(
+            matches!(run.engine.get(b"key1"), Err(RowsError::Closed(_))),
+            "the fault was not met"
+        );
+        assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Closed(_))));
+        assert_eq!(run.engine.write_step(), Step::Idle, "nothing is tried again");
+        for loss in LOSSES {
+            let left = run.disk.after_power_cut(run.disk.steps(), loss, 1);
+            check(
+                &run,
+                &left,
+                run.answered(usize::MAX),
+                &format!("fault after {fails_after}, {loss:?}"),
+            );
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_batches_before_anything_fails_and_keeps_answering() {
+    let disk = SimDisk::new();
+    let config = RowsConfig {
+        min_free_bytes: 20_000,
+        reserve_bytes: 15_000,
+        ..small()
+    };
+    let (engine, _) = open_engine(&disk, config).unwrap();
+    disk.set_capacity(60_000);
+    let mut written = 0;
+    let refused = loop {
+        match engine.apply(vec![put(format!("key{written}"), vec![1; 300])]) {
+            Ok(_) => written += 1,
+            Err(error) => break error,
+        }
+        engine.write_step();
+        engine.settle_step();
+    };
+    assert!(
+        matches!(
+            refused,
+            RowsError::Full {
+                min_free_bytes: 20_000,
+                ..
+            }
+        ),
+        "{refused}"
+    );
+    assert!(written > 50);
+    assert_eq!(engine.get(b"key7").unwrap().value.unwrap(), vec![1; 300]);
+    assert_eq!(engine.taking(), Taking::Upkeep);
+    disk.set_capacity(90_000);
+    assert_eq!(engine.taking(), Taking::Everything);
+    engine.apply(vec![put("more", "room")]).unwrap();
+}
+
+#[test]
+fn upkeep_goes_on_out_of_the_reserve_and_then_the_cleaner_out_of_the_rest() {
+    let disk = SimDisk::new();
+    let config = RowsConfig {
+        min_free_bytes: 40_000,
+        reserve_bytes: 20_000,
+        ..small()
+    };
+    let (engine, _) = open_engine(&disk, config).unwrap();
+    disk.set_capacity(120_000);
+    let work = || [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked);
+    let fill = |room: Room, prefix: &str| {
+        for written in 0.. {
+            match engine.apply_within(vec![put(format!("{prefix}{written}"), vec![1; 300])], room) {
+                Ok(_) => drop(work()),
+                Err(RowsError::Full { min_free_bytes, .. }) => return (written, min_free_bytes),
+                Err(error) => panic!("{error}"),
+            }
+        }
+        unreachable!("the numbers do not end")
+    };
+    let (new, limit) = fill(Room::New, "new");
+    assert!(new > 100 && limit == 40_000, "{new}, {limit}");
+    let (upkeep, limit) = fill(Room::Upkeep, "upkeep");
+    assert!(upkeep > 30 && limit == 20_000, "{upkeep}, {limit}");
+    assert_eq!(engine.taking(), Taking::Nothing);
+    // Somebody else makes room for a segment; with that, deletes make all the room there is to have.
+    disk.set_capacity(126_000);
+    assert_eq!(engine.taking(), Taking::Upkeep);
+    for written in 0..new {
+        let deleted = engine.apply_within(vec![remove(format!("new{written}"))], Room::Upkeep);
+        assert!(deleted.is_ok(), "{written}: {deleted:?}");
+        while work() {}
+    }
+    assert_eq!(engine.taking(), Taking::Everything);
+    engine.apply(vec![put("more", "room")]).unwrap();
+}
+
+/// Whatever the store filled itself, it must leave room for the next start, which writes the end of the log again.
+#[test]
+fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
+    const ROW_BYTES: usize = 1 << 20;
+    let disk = SimDisk::new();
+    let config = RowsConfig {
+        min_free_bytes: 64 << 20,
+        ..RowsConfig::default()
+    };
+    let (engine, _) = open_engine(&disk, config.clone()).unwrap();
+    disk.set_capacity(80 << 20);
+    let mut written = 0;
+    for room in [Room::New, Room::Upkeep] {
+        while engine
+            .apply_within(vec![put(format!("key{written}"), vec![1; ROW_BYTES])], room)
+            .is_ok()
+        {
+            written += 1;
+            while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+            disk.forget_synced();
+        }
+    }
+    assert_eq!(engine.taking(), Taking::Nothing);
+    // The last step notes that the end is on disk.
+    let killed = disk.after_kill(disk.steps() - 1);
+    let (engine, _) = open_engine(&killed, config).unwrap();
+    let last = engine.get(format!("key{}", written - 1).as_bytes()).unwrap();
+    assert_eq!(last.value.unwrap().len(), ROW_BYTES);
+}
+
+/// Somebody else takes the last byte in the middle of the work, at every point of it.
+#[test]
+fn a_disk_without_a_byte_left_makes_commits_wait_and_breaks_nothing() {
+    for free in (0..6_000).step_by(97) {
+        let mut run = at_work(free, 40);
+        let in_use: usize = run
+            .disk
+            .files(Path::new("/"))
+            .iter()
+            .map(|file| content(&run.disk, file).len())
+            .sum();
+        run.disk.set_capacity(in_use as u64 + free);
+        let mut stalled = false;
+        for _ in 0..40 {
+            if run.engine.taking() == Taking::Nothing {
+                assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Full { .. })));
+            } else {
+                run.apply();
+            }
+            stalled |= run.engine.write_step() == Step::Stalled;
+            run.answer();
+        }
+        assert!(stalled, "{free} bytes were enough");
+        assert_eq!(rows(&run.engine), run.state_at(u64::MAX), "reads go on");
+        for loss in LOSSES {
+            let left = run.disk.after_power_cut(run.disk.steps(), loss, free);
+            check(
+                &run,
+                &left,
+                run.answered(usize::MAX),
+                &format!("{free} bytes were left, {loss:?}"),
+            );
+        }
+        run.disk.set_capacity(1 << 40);
+        while [
+            run.engine.write_step(),
+            run.engine.settle_step(),
+            run.engine.clean_step(),
+        ]
+        .contains(&Step::Worked)
+        {}
+        run.apply();
+        run.engine.write_step();
+        run.answer();
+        let last = run.applied.last().unwrap().0;
+        assert_eq!(run.answered(usize::MAX), last.0, "what had waited is durable");
+        let left = run.disk.after_power_cut(run.disk.steps(), Loss::Everything, free);
+        check(&run, &left, last.0, &format!("{free} bytes were left, and then more"));
+    }
+}
+
+/// A store closed in order, and its rows.
+fn closed(seed: u64) -> (SimDisk, State) {
+    let mut run = at_work(seed, 300);
+    run.close();
+    let state = run.state_at(u64::MAX);
+    (run.disk.after_power_cut(run.disk.steps(), Loss::Everything, 1), state)
+}
+
+#[test]
+fn no_flipped_bit_in_a_closed_log_goes_unnoticed() {
+    let (disk, state) = closed(1);
+    let fresh = || disk.after_power_cut(0, Loss::Nothing, 1);
+    assert_eq!(rows(&open_engine(&fresh(), small()).unwrap().0), state);
+    let random = Seeded::new(1);
+    for path in disk.files(Path::new("/log")) {
+        let bits = content(&disk, &path).len() * 8;
+        for bit in (0..bits).step_by(1 + bits / 500) {
+            let rotten = fresh();
+            let bit = (bit + random.below(40)).min(bits - 1);
+            rotten.rot(&path, bit).unwrap();
+            // Without the index a start reads everything.
+            let reads_all = random.below(2) == 0;
+            if reads_all {
+                rotten.remove(Path::new("/index/manifest")).unwrap();
+            }
+            match open_engine(&rotten, small()) {
+                Err(other) => panic!("{path:?}, bit {bit}: {other}"),
+                Ok((engine, _)) => {
+                    let is_corrupt = |key: &&Bytes| matches!(engine.get(key), Err(RowsError::Corrupt));
+                    let corrupt: Vec<&Bytes> = state.keys().filter(is_corrupt).collect();
+                    assert!(corrupt.len() <= 1, "{path:?}, bit {bit}");
+                    let intact = |mut rows: State| {
+                        rows.retain(|key, _| key[0] != CORRUPT_KEYS && !corrupt.contains(&key));
+                        rows
+                    };
+                    assert_eq!(intact(rows(&engine)), intact(state.clone()), "{path:?}, bit {bit}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_lost_or_older_log_is_noticed() {
+    let (disk, _) = closed(2);
+    for path in disk.files(Path::new("/log")) {
+        let left = disk.after_power_cut(0, Loss::Nothing, 1);
+        left.remove(&path).unwrap();
+        let opened = open_engine(&left, small());
+        assert!(matches!(opened, Err(OpenError::Damaged { .. })), "{path:?} is missing");
+        assert!(
+            matches!(open_engine(&left, small()), Err(OpenError::Damaged { .. })),
+            "and stays noticed"
+        );
+    }
+}
+
+#[test]
+fn a_torn_tail_is_told_from_damage() {
+    let disk = SimDisk::new();
+    let (engine, _) = open_engine(
+        &disk,
+        RowsConfig {
+            segment_bytes: 1 << 20,
+            ..small()
+        },
+    )
+    .unwrap();
+    let path = Path::new("/log/00000001.log");
+    let used = |disk: &SimDisk| content(disk, path).iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    let mut ends = Vec::new();
+    for round in 0..3 {
+        // A body that looks like a group must not be taken for one: its author cannot know the salt.
+        let kind = GroupKind::Rows { batches: 1 };
+        let forged = GroupHeader {
+            first: 9,
+            kind,
+            payload_bytes: 0,
+            payload_sum: 0,
+            parity_bytes: 0,
+        }
+        .encode(&[9; 16]);
+        engine.apply(vec![put(format!("key{round}"), forged)]).unwrap();
+        engine.write_step();
+        ends.push(used(&disk) - GROUP_HEADER_BYTES);
+    }
+    let rows_with = |damage: &dyn Fn(&SimDisk)| {
+        let left = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
+        // It would record the last commit as durable, which a torn commit never is.
+        left.remove(Path::new("/segments")).unwrap();
+        damage(&left);
+        open_engine(&left, small()).map(|(engine, _)| rows(&engine).len())
+    };
+    let write_zeros = |disk: &SimDisk, from: usize| {
+        let file = Files::open(disk, path, OpenFor::Write).unwrap();
+        file.write_at(from as u64, &vec![0; used(disk) - from]).unwrap();
+    };
+    assert_eq!(
+        rows_with(&|disk| write_zeros(disk, ends[2] - 5)).unwrap(),
+        2,
+        "the last commit is torn"
+    );
+    assert_eq!(
+        rows_with(&|disk| disk.rot(path, ends[2] * 8).unwrap()).unwrap(),
+        3,
+        "only the seal is torn"
+    );
+    for end in ends {
+        let rows = rows_with(&|disk| disk.rot(path, (end - 3) * 8).unwrap());
+        assert_eq!(rows.unwrap(), 3, "a corrupt commit is not cut off");
+    }
+}

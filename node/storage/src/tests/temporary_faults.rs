@@ -1,0 +1,272 @@
+//! Faults that end without a restart: no file descriptors, a read-only mount and no inodes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rustix::io::Errno;
+
+use super::disks::{Scene, block, is_here, put_all};
+use super::subjects::{open_engine, small};
+use super::work::rows;
+use super::{Seeded, apply_to, put};
+use crate::blocks::folder::BlockFolder;
+use crate::blocks::packing::Packing;
+use crate::engine::{Engine, Step};
+use crate::fault::sync_failed;
+use crate::files::{FileHandle, Files, OpenFor};
+use crate::memory::{Loss, SimDisk};
+use crate::{BlocksError, FolderState, RowsError, StorageFault};
+
+const FAULTS: [StorageFault; 2] = [StorageFault::NoDescriptors, StorageFault::ReadOnly];
+
+/// A disk that rejects every operation which `fault` affects, once `allowed` of them have succeeded.
+#[derive(Clone)]
+struct Rejecting {
+    disk: SimDisk,
+    fault: StorageFault,
+    allowed: Arc<AtomicUsize>,
+}
+
+struct RejectingFile(Rejecting, Arc<dyn FileHandle>);
+
+impl Rejecting {
+    fn new(fault: StorageFault) -> Self {
+        let (disk, allowed) = (SimDisk::new(), Arc::new(AtomicUsize::new(usize::MAX)));
+        Rejecting { disk, fault, allowed }
+    }
+
+    fn allow(&self, operations: usize) {
+        self.allowed.store(operations, Ordering::Relaxed);
+    }
+
+    fn has_started(&self) -> bool {
+        self.allowed.load(Ordering::Relaxed) == 0
+    }
+
+    fn check(&self, fault: StorageFault, errno: Errno) -> io::Result<()> {
+        if self.fault == fault {
+            if self.has_started() {
+                return Err(errno.into());
+            }
+            self.allowed.fetch_sub(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn opens(&self) -> io::Result<()> {
+        self.check(StorageFault::NoDescriptors, Errno::MFILE)
+    }
+
+    fn writes(&self) -> io::Result<()> {
+        self.check(StorageFault::ReadOnly, Errno::ROFS)
+    }
+
+    fn after_power_cut(&self) -> SimDisk {
+        self.disk.after_power_cut(self.disk.steps(), Loss::Everything, 1)
+    }
+}
+
+impl Files for Rejecting {
+    fn create_folder(&self, path: &Path) -> io::Result<()> {
+        self.writes().and_then(|()| self.disk.create_folder(path))
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.opens().and_then(|()| self.disk.list(path))
+    }
+
+    fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {
+        self.opens()?;
+        if mode != OpenFor::Read {
+            self.writes()?;
+        }
+        Ok(Arc::new(RejectingFile(self.clone(), self.disk.open(path, mode)?)))
+    }
+
+    fn size(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.disk.size(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.writes().and_then(|()| self.disk.rename(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.writes().and_then(|()| self.disk.remove(path))
+    }
+
+    fn sync_folder(&self, path: &Path) -> io::Result<()> {
+        self.opens().and_then(|()| self.disk.sync_folder(path))
+    }
+
+    fn free_bytes(&self, path: &Path) -> io::Result<u64> {
+        self.disk.free_bytes(path)
+    }
+}
+
+impl FileHandle for RejectingFile {
+    fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        self.1.read_at(offset, bytes)
+    }
+
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.writes().and_then(|()| self.1.write_at(offset, data))
+    }
+
+    fn reserve(&self, bytes: u64) -> io::Result<()> {
+        self.0.writes().and_then(|()| self.1.reserve(bytes))
+    }
+
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        self.0.writes().and_then(|()| self.1.truncate(bytes))
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.1.size()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.1.sync_data()
+    }
+}
+
+fn open_folder(files: impl Files + 'static) -> BlockFolder {
+    BlockFolder::open(Arc::new(files), Path::new("/"), 0, Packing::AsTheyAre).unwrap()
+}
+
+#[test]
+fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
+    for fault in FAULTS {
+        for allowed in 0.. {
+            let files = Rejecting::new(fault);
+            let folder = open_folder(files.clone());
+            let [kept, removed, new] = [1, 2, 3].map(block);
+            folder.put(&kept).and_then(|()| folder.put(&removed)).unwrap();
+            let work = || [folder.put(&kept), folder.put(&new), folder.remove(removed.name())];
+            files.allow(allowed);
+            let errors: Vec<BlocksError> = work().into_iter().filter_map(Result::err).collect();
+            if errors.is_empty() {
+                break;
+            }
+            assert!(errors.iter().all(|error| error.fault() == Some(fault)), "{errors:?}");
+            assert!(!folder.follow_mount(), "the fault has not ended");
+            let durable = open_folder(files.after_power_cut());
+            assert_eq!(durable.has(kept.name()), Ok(true));
+            assert!(folder.has(new.name()) == Ok(false) || durable.has(new.name()) == Ok(true));
+
+            files.allow(usize::MAX);
+            folder.follow_mount();
+            assert_eq!(work(), [Ok(()), Ok(()), Ok(())], "{fault} after {allowed}");
+            for folder in [&folder, &open_folder(files.after_power_cut())] {
+                let found = [&kept, &removed, &new].map(|block| folder.get(block.name()).unwrap().is_some());
+                assert_eq!(found, [true, false, true], "{fault} after {allowed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn reads_without_descriptors_count_against_neither_the_block_nor_the_disk() {
+    let files = Rejecting::new(StorageFault::NoDescriptors);
+    let (folder, block) = (open_folder(files.clone()), block(1));
+    folder.put(&block).unwrap();
+    files.allow(0);
+    let error = folder.get(block.name()).unwrap_err();
+    assert_eq!(error.fault(), Some(StorageFault::NoDescriptors));
+    assert_eq!((folder.unreadable_in_a_row(), folder.has(block.name())), (0, Ok(true)));
+}
+
+#[test]
+fn failed_sync_is_never_temporary() {
+    for errno in [Errno::ROFS, Errno::MFILE, Errno::IO] {
+        assert_eq!(StorageFault::temporary(&sync_failed(errno.into())), None);
+    }
+    let files = Rejecting::new(StorageFault::ReadOnly);
+    let folder = open_folder(files.clone());
+    folder.put(&block(1)).unwrap();
+    // The removal succeeds, and the sync of its directory fails.
+    files.disk.fail_after(1);
+    assert!(folder.remove(block(1).name()).is_err());
+    assert!(!folder.follow_mount());
+    let error = folder.remove(block(1).name()).unwrap_err();
+    assert_eq!(error.fault(), Some(StorageFault::DiskFailed));
+}
+
+#[test]
+fn remounted_disk_is_reported_without_a_write_and_used_again() {
+    let scene = Scene::new(1);
+    let set_read_only = |is_read_only| scene.faults.read_only.store(is_read_only, Ordering::Relaxed);
+    for is_read_only_at_start in [false, true] {
+        set_read_only(is_read_only_at_start);
+        let disks = scene.open();
+        set_read_only(true);
+        assert!(!disks.look());
+        assert!(matches!(disks.seen()[0].how, FolderState::ReadOnly(_)));
+        assert_eq!(disks.put(&block(9)).unwrap_err().fault(), Some(StorageFault::ReadOnly));
+        set_read_only(false);
+        assert!(disks.look(), "the node must check for blocks that it missed");
+        assert_eq!(disks.seen()[0].how, FolderState::InUse);
+        put_all(&disks, 0..5);
+    }
+}
+
+#[test]
+fn disk_without_inodes_is_full_and_accepts_deletions() {
+    let scene = Scene::new(1);
+    let disks = scene.open();
+    put_all(&disks, 0..2);
+    scene.faults.no_inodes.store(true, Ordering::Relaxed);
+    assert!(matches!(disks.put(&block(2)), Err(BlocksError::Full { .. })));
+    assert_eq!(disks.seen()[0].free_bytes, Some(0));
+    let directories = || scene.path("a").read_dir().unwrap().count();
+    let before = directories();
+    (1..20).for_each(|number| disks.remove(block(number).name()).unwrap());
+    assert!(is_here(&disks, 0) && !is_here(&disks, 1) && directories() == before);
+    scene.faults.no_inodes.store(false, Ordering::Relaxed);
+    put_all(&disks, 1..3);
+}
+
+#[test]
+fn row_store_recovers_from_a_temporary_fault_at_every_step() {
+    for fault in FAULTS {
+        let mut stalls = 0;
+        for allowed in 0.. {
+            let files = Rejecting::new(fault);
+            let random = Arc::new(Seeded::new(5));
+            let (engine, _) = Engine::open(Arc::new(files.clone()), Path::new("/"), small(), random).unwrap();
+            let mut expected = BTreeMap::new();
+            // Enough for new segments, checkpoints, merges and cleaning.
+            let mut work = |values: std::ops::Range<u8>| {
+                for value in values {
+                    let batch = vec![put([value % 5], [value; 1000])];
+                    match engine.apply(batch.clone()) {
+                        Ok(_) => apply_to(&mut expected, &batch),
+                        Err(error) => assert!(matches!(error, RowsError::Full { .. }), "{allowed}: {error}"),
+                    }
+                    if engine.write_step() == Step::Stalled {
+                        assert_eq!(engine.fault(), Some(fault));
+                        stalls += 1;
+                    }
+                    engine.settle_step();
+                    engine.clean_step();
+                }
+            };
+            files.allow(allowed);
+            work(0..40);
+            if !files.has_started() {
+                break;
+            }
+            files.allow(usize::MAX);
+            work(40..60);
+            while engine.write_step() == Step::Worked {}
+            assert_eq!(engine.fault(), None);
+            assert_eq!(rows(&engine), expected, "{fault} after {allowed}");
+            let (restarted, _) = open_engine(&files.after_power_cut(), small()).unwrap();
+            assert_eq!(rows(&restarted), expected, "{fault} after {allowed}");
+        }
+        assert!(stalls > 0, "{fault}");
+    }
+}

@@ -1,0 +1,239 @@
+//! The assembly of a node from its storage, its network and its clock.
+//!
+//! The binary, the simulator and the cluster tests all use it, so a check or a worker that is added here runs in all of
+//! them. It is internal to the workspace, and not a stable API.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use trellis_cluster::events::{self, EventsError, Queue, WebhookConfig};
+use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
+use trellis_cluster::trace::Recorder;
+use trellis_cluster::{
+    Collected, Collector, Coordinator, EventPeers, Forgot, LayoutsError, Life, Limits, LookAtDisks, Movers, PeerLogs,
+    Repairer, Replica, ReplicaService, Scrubber, Standing, TombstoneGc, gossip_layouts,
+};
+use trellis_env::{Boxed, Env};
+use trellis_link::{Network, PeerId};
+use trellis_s3api::settings::lifecycle::DAY_MS;
+use trellis_spec::layout::{Knowledge, Layout};
+use trellis_spec::peer::Peer;
+use trellis_spec::quorum::NodeId;
+use trellis_storage::{Blocks, Opened, Rows};
+
+use crate::{ClusterStore, SecretWrapping, WebhookProgress};
+
+/// The identity and the stored state of a node.
+pub struct NodeParts {
+    /// The node's ID in layouts.
+    pub id: NodeId,
+    /// Its public key.
+    pub key: PeerId,
+    /// The first layout of its cluster.
+    pub layout: Layout,
+    /// Its row store.
+    pub rows: Arc<dyn Rows>,
+    /// The result of opening the row store.
+    pub opened: Opened,
+    /// Its block store.
+    pub blocks: Arc<dyn Blocks>,
+    /// The log positions that its peers have reported.
+    pub peer_logs: Arc<Mutex<PeerLogs>>,
+    /// Its limits.
+    pub limits: Limits,
+}
+
+/// A node whose replica is open, but not yet connected to a network.
+pub struct NodeBuilder {
+    env: Env,
+    key: PeerId,
+    limits: Limits,
+    rows: Arc<dyn Rows>,
+    standing: Arc<Standing>,
+    replica: Replica,
+    webhooks: Vec<WebhookConfig>,
+    region: String,
+    lifecycle_day_ms: u64,
+}
+
+/// A connected node. It serves requests, but does no background work until its [`workers`](Self::workers) run.
+#[derive(Clone)]
+pub struct AssembledNode {
+    /// Whether its peers trust it.
+    pub standing: Arc<Standing>,
+    /// Runs its quorum operations.
+    pub coordinator: Arc<Coordinator>,
+    /// Its object store.
+    pub store: ClusterStore,
+    key: PeerId,
+    events: Arc<Queue>,
+    region: String,
+}
+
+/// The result of one round of garbage collection.
+#[derive(Clone, Copy, Debug)]
+pub enum GcRound {
+    /// A round of the block collector.
+    Blocks(Collected),
+    /// A round of the tombstone collector.
+    Tombstones(Forgot),
+}
+
+impl NodeBuilder {
+    /// Opens the replica.
+    pub fn open(env: &Env, parts: NodeParts) -> Result<Self, LayoutsError> {
+        let NodeParts {
+            id,
+            key,
+            layout,
+            rows,
+            opened,
+            blocks,
+            peer_logs,
+            limits,
+        } = parts;
+        let members = layout.members.iter().map(|member| PeerId(member.key));
+        let life = Life {
+            opened_at: opened.commit_counter,
+            peers: members.filter(|member| *member != key).collect(),
+            peer_logs,
+        };
+        let standing = Standing::tracked(env.clone(), life, opened.start_counter, &limits);
+        let peer = Peer {
+            me: id,
+            knowledge: Knowledge::of(layout),
+        };
+        let replica = Replica::new(env.clone(), peer, rows.clone(), blocks, limits.clone())?;
+        Ok(NodeBuilder {
+            env: env.clone(),
+            key,
+            limits,
+            rows,
+            replica: replica.with_standing(standing.clone()),
+            standing,
+            webhooks: Vec::new(),
+            region: String::new(),
+            lifecycle_day_ms: DAY_MS,
+        })
+    }
+
+    /// The replica, for checks of the stored data before the node connects.
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Records the node's protocol steps.
+    #[must_use]
+    pub fn with_recorder(mut self, recorder: Option<Arc<Recorder>>) -> Self {
+        self.replica = self.replica.with_recorder(recorder);
+        self
+    }
+
+    /// Reports the state of the node's disks to its peers.
+    #[must_use]
+    pub fn with_disks(mut self, disks: LookAtDisks) -> Self {
+        self.replica = self.replica.with_disks(disks);
+        self
+    }
+
+    /// Delivers events to these webhooks. The events contain the region.
+    #[must_use]
+    pub fn with_webhooks(mut self, webhooks: Vec<WebhookConfig>, region: String) -> Self {
+        (self.webhooks, self.region) = (webhooks, region);
+        self
+    }
+
+    /// Sets the length of a day in lifecycle rules.
+    #[must_use]
+    pub fn with_lifecycle_day(mut self, day_ms: u64) -> Self {
+        self.lifecycle_day_ms = day_ms;
+        self
+    }
+
+    /// Trusts the node's clock unconditionally. The scenarios of the model need this, because they make time pass on one node.
+    #[must_use]
+    pub fn with_unchecked_clock(self, is_unchecked: bool) -> Self {
+        if is_unchecked {
+            self.standing.clock().exempt();
+        }
+        self
+    }
+
+    /// Connects the node, and starts greeting its peers.
+    ///
+    /// `attach` receives the service for requests from peers. It returns the network, and a value that is passed on to the
+    /// caller.
+    pub fn connect<T>(
+        self,
+        wrapping: SecretWrapping,
+        attach: impl FnOnce(ReplicaService) -> (Arc<dyn Network>, T),
+    ) -> Result<(AssembledNode, T), EventsError> {
+        let events = events::open(&self.env, self.rows.clone(), &self.webhooks)?;
+        let replica = Arc::new(self.replica.with_events(events.clone()));
+        let (network, attached) = attach(ReplicaService::new(replica.clone()));
+        // The greeting task must not keep the store open.
+        let rows = Arc::downgrade(&self.rows);
+        let commits = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
+        let interval = Duration::from_millis(self.limits.greet_interval_ms);
+        self.standing.greet(&network, Arc::new(commits), interval);
+        let coordinator = Arc::new(Coordinator::new(self.env, self.limits, replica, network));
+        let store = ClusterStore::with_events(coordinator.clone(), wrapping, Some(events.clone()));
+        let node = AssembledNode {
+            standing: self.standing,
+            coordinator,
+            store: store.with_lifecycle_day(self.lifecycle_day_ms),
+            key: self.key,
+            events,
+            region: self.region,
+        };
+        Ok((node, attached))
+    }
+}
+
+impl AssembledNode {
+    /// Sets the other nodes that are known, with or without a role. They receive greetings and layouts.
+    pub fn meet(&self, nodes: &[(NodeId, PeerId)]) {
+        self.standing.meet(nodes.iter().map(|(_, key)| *key));
+        self.coordinator.meet(nodes.iter().copied());
+    }
+
+    /// Confirms the date, as the operator of a single node does. Returns whether there was anything to confirm and record.
+    pub async fn confirm_date(&self) -> bool {
+        self.coordinator.replica.confirm_date().await.unwrap_or(false)
+    }
+
+    /// All background workers, with their names. The caller spawns them, and drops them to stop the node.
+    pub fn workers(&self, on_gc_round: Arc<dyn Fn(GcRound) + Send + Sync>) -> Vec<(&'static str, Boxed<'static, ()>)> {
+        let (coordinator, store) = (|| self.coordinator.clone(), || self.store.clone());
+        let layouts = self.coordinator.layouts().clone();
+        let standing = depend_on_active_layouts(self.standing.clone(), layouts, self.key);
+        let report = on_gc_round.clone();
+        let blocks = Collector::new(coordinator()).run_reporting(move |round| report(GcRound::Blocks(round)));
+        let report = move |round| on_gc_round(GcRound::Tombstones(round));
+        let tombstones = TombstoneGc::new(coordinator()).run_reporting(report);
+        let event_peers = Arc::new(EventPeers::new(&self.coordinator));
+        let progress = Arc::new(WebhookProgress::new(coordinator()));
+        let sender = events::Sender::new(self.events.clone(), self.region.clone(), event_peers, progress);
+        let movers = Movers::new(coordinator(), Arc::new(store()));
+        let repairer = Repairer::new(coordinator(), &movers);
+        vec![
+            worker("standing", standing),
+            worker("gossip", gossip_layouts(coordinator())),
+            worker("movers", movers.run()),
+            worker("repairer", repairer.run()),
+            worker("scrubber", Scrubber::new(coordinator()).run()),
+            worker("collector", blocks),
+            worker("forgetter", tombstones),
+            worker("webhooks", sender.run()),
+            worker("events", store().settle_events()),
+            worker("uploads", store().watch_uploads()),
+            worker("lifecycle", store().carry_out_lifecycles()),
+            worker("sharding", store().balance_shards()),
+            worker("reconciliation", store().reconcile_buckets()),
+        ]
+    }
+}
+
+fn worker(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> (&'static str, Boxed<'static, ()>) {
+    (name, Box::pin(work))
+}

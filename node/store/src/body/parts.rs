@@ -1,0 +1,97 @@
+//! Reads the part rows of a multipart upload.
+
+use std::collections::BTreeMap;
+
+use trellis_cluster::{Coordinator, Span};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{Etag, Timestamp};
+use trellis_s3api::store::Rest;
+use trellis_s3api::store::multipart::PartInfo;
+use trellis_spec::listing::Counted;
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Address, Part, Placement, Row, RowKey, UploadId, successor};
+
+use crate::object::attributes::{self, Headers};
+use crate::read_failed;
+
+/// A part's row and where it is.
+pub struct StoredPart {
+    pub address: Address,
+    pub op: OpId,
+    pub turn: u32,
+    /// As stored: the ETag and the checksums may be encrypted.
+    pub info: PartInfo,
+    pub checksums: Headers,
+}
+
+/// All parts of an upload with numbers above `after`: the newest of each number. A page at least, if there are any.
+pub async fn stored_parts(
+    coordinator: &Coordinator,
+    upload: UploadId,
+    after: u16,
+    limit: usize,
+) -> Result<(BTreeMap<u16, Vec<StoredPart>>, Rest), StoreError> {
+    let to = successor(&Address::parts_from(upload, 0)).expect("a table's letter is below 0xff");
+    let from = Address::parts_from(upload, after.saturating_add(1));
+    parts_between(coordinator, upload, from, to, limit).await
+}
+
+/// The parts in a range of row keys, by part number.
+pub(crate) async fn parts_between(
+    coordinator: &Coordinator,
+    upload: UploadId,
+    mut from: RowKey,
+    to: RowKey,
+    limit: usize,
+) -> Result<(BTreeMap<u16, Vec<StoredPart>>, Rest), StoreError> {
+    let placement = Placement::Upload(upload);
+    let mut parts: BTreeMap<u16, Vec<StoredPart>> = BTreeMap::new();
+    loop {
+        let rows = coordinator.limits.scan_max_rows;
+        let span = Span {
+            placement,
+            from,
+            to: to.clone(),
+            limit: rows,
+            gate: None,
+        };
+        let page = coordinator.list(&span, Counted::All).await.map_err(read_failed)?.page;
+        for (key, accepted) in page.rows {
+            if let Some(row) = accepted.content.live().and_then(Row::part) {
+                parts
+                    .entry(row.number)
+                    .or_default()
+                    .push(stored_part(placement, key, accepted.op, row.clone()));
+            }
+        }
+        match page.bound {
+            // One number more than asked for, so that the last one asked for is complete.
+            Some(_) if parts.len() > limit => return Ok((parts, Rest::More)),
+            Some(bound) => from = bound,
+            None => return Ok((parts, Rest::End)),
+        }
+    }
+}
+
+/// The part that counts of those stored under one number. Of two that were stored at the same time, either may.
+pub(crate) fn newest(versions: &[StoredPart]) -> Option<&StoredPart> {
+    versions.iter().max_by_key(|part| (part.turn, part.op))
+}
+
+fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> StoredPart {
+    let info = PartInfo {
+        number: row.number,
+        size: row.size,
+        etag: Etag::parse(&row.etag),
+        modified: Timestamp::from_ms(row.modified_ms),
+        checksums: attributes::checksums(&row.checksums),
+        encryption: Vec::new(),
+    };
+    StoredPart {
+        address: Address { placement, key },
+        op,
+        turn: row.turn,
+        info,
+        checksums: row.checksums,
+    }
+}

@@ -1,0 +1,68 @@
+//! Further names of a bucket: under each it is found like under its own, by S3 clients and as a website.
+
+use std::collections::BTreeMap;
+
+use trellis_cluster::{Swapped, Target};
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_spec::register::Content;
+use trellis_spec::row::{self, Address, BucketId, Guard, Row, Swap};
+
+use super::{Buckets, name_row};
+use crate::common::ids::bucket_id;
+use crate::common::support::{CoordinatorExt, system_table};
+use crate::write_failed;
+
+impl Buckets {
+    /// Gives a bucket one more name.
+    pub async fn add_alias(&self, bucket: &BucketInfo, alias: &BucketName) -> Result<(), StoreError> {
+        let id = bucket_id(bucket);
+        self.active_bucket(id).await?;
+        let taken = self.taken(alias).await?;
+        if taken.as_ref().and_then(|taken| taken.content.live()).and_then(name_row) == Some(id) {
+            return Ok(());
+        }
+        let guard = match self.name_is_taken(&bucket.owner, taken).await {
+            Err(StoreError::BucketAlreadyOwnedByYou) => return Err(StoreError::BucketAlreadyExists),
+            guard => guard?,
+        };
+        let content = Content::Value(Row::Name(row::BucketName { bucket: id }));
+        self.swap_name(alias, Swap { guard, content }).await
+    }
+
+    /// Takes such a name away. The name under which the bucket was created stays.
+    pub async fn remove_alias(&self, bucket: &BucketInfo, alias: &BucketName) -> Result<(), StoreError> {
+        let named = self.named(alias).await?;
+        let (op, _) = named
+            .filter(|(_, id)| *id == bucket_id(bucket) && *alias != bucket.name)
+            .ok_or(StoreError::NoSuchBucket)?;
+        let (guard, content) = (Guard::MadeBy(op), Content::Tombstone);
+        self.swap_name(alias, Swap { guard, content }).await
+    }
+
+    async fn swap_name(&self, name: &BucketName, swap: Swap) -> Result<(), StoreError> {
+        let target = Target::of(Address::name(name.as_str()));
+        let swapped = self
+            .coordinator
+            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await;
+        // Also after a failure: what was known of it may be over.
+        self.cache.remove(name);
+        match swapped.map_err(write_failed)? {
+            Swapped::Written(_) => Ok(()),
+            Swapped::Refused(_) => Err(StoreError::SlowDown),
+        }
+    }
+
+    /// All names of all buckets, their own included, by the id of the bucket.
+    pub async fn names_of_buckets(&self) -> Result<BTreeMap<[u8; 16], Vec<String>>, StoreError> {
+        let mut names: BTreeMap<[u8; 16], Vec<String>> = BTreeMap::new();
+        for (key, row) in system_table(&self.coordinator, b"n").await? {
+            if let Some(BucketId(id)) = name_row(&row) {
+                let name = String::from_utf8_lossy(key.get(1..).unwrap_or_default());
+                names.entry(id).or_default().push(name.into_owned());
+            }
+        }
+        Ok(names)
+    }
+}

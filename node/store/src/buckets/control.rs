@@ -1,0 +1,79 @@
+//! Reads the system rows that authorise a request: names, buckets, access keys and encryption keys.
+//!
+//! They are read from a quorum. If none can be reached, an [offline candidate](offline) in a bucket that allows it uses a
+//! replica in reach instead.
+
+use trellis_cluster::{ClusterError, Coordinator, Found, Replicas, Target};
+use trellis_env::boxed;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::reads::offline::{self, Candidate};
+use trellis_spec::local::{Mode, Report};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, BucketState, Row};
+
+use super::name_row;
+use super::row::BucketRow;
+use crate::read_failed;
+
+/// Reads a system row for the current request.
+#[boxed]
+pub(crate) async fn read_control(
+    coordinator: &Coordinator,
+    address: Address,
+    fetch: Fetch,
+) -> Result<Found, StoreError> {
+    let target = Target::of(address);
+    let local = async |limit_ms| {
+        let Report { accepted, gate, .. } = read_offline(coordinator, &target, fetch, limit_ms).await?;
+        Some(Ok(Found { accepted, gate }))
+    };
+    let found = match (offline::limit_ms(), offline::candidate()) {
+        (Some(limit_ms), _) => local(limit_ms).await.unwrap_or(Err(ClusterError::Unreached)),
+        (None, None) => coordinator.read(&target, fetch).await,
+        (None, Some(candidate)) => {
+            let offline = async {
+                let limit_ms = offline_limit_ms(coordinator, &candidate).await?;
+                let found = local(limit_ms).await?;
+                offline::enter(limit_ms);
+                Some(found)
+            };
+            let is_unreached = |found: &Result<Found, ClusterError>| *found == Err(ClusterError::Unreached);
+            let quorum = coordinator.read(&target, fetch);
+            coordinator
+                .or_offline(&target.address, quorum, is_unreached, offline)
+                .await
+        }
+    };
+    found.map_err(read_failed)
+}
+
+/// The staleness that the request's bucket tolerates, according to a replica in reach; `None` if the request needs a quorum.
+async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> Option<u64> {
+    for name in &candidate.names {
+        let target = Target::of(Address::name(name.as_str()));
+        let report = read_offline(coordinator, &target, Fetch::Head, u64::MAX).await?;
+        let Some(id) = live(&report).and_then(name_row) else {
+            continue;
+        };
+        let report = read_offline(coordinator, &Target::of(Address::bucket(id)), Fetch::Full, u64::MAX).await?;
+        let row = BucketRow::read(live(&report)?)?;
+        let consistency = row.settings.consistency();
+        let is_allowed = row.bucket.state == BucketState::Active
+            && consistency.allows_local_reads()
+            && (consistency.offline_signed || !candidate.is_signed);
+        return is_allowed.then(|| consistency.offline_limit_ms());
+    }
+    None
+}
+
+async fn read_offline(coordinator: &Coordinator, target: &Target, fetch: Fetch, limit_ms: u64) -> Option<Report<Row>> {
+    let mode = Mode::Offline { max_stale_ms: limit_ms };
+    let row = coordinator
+        .read_local(target, fetch, (mode, mode), Replicas::Connected)
+        .await?;
+    Some(row.report)
+}
+
+fn live(report: &Report<Row>) -> Option<&Row> {
+    report.accepted.as_ref()?.content.live()
+}

@@ -1,0 +1,53 @@
+//! Objects that are public through their own ACLs, and the public access block that overrides them.
+
+use std::time::Duration;
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::exposure::{block_public_access, has_public_acl};
+use trellis_spec::row::Object;
+
+use super::Buckets;
+use crate::listing::version_rows::VersionRows;
+use crate::object::attributes;
+
+/// How long the objects of one bucket are searched. Commands wait 60 seconds for a response.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The result of a search for objects with a public ACL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PublicObjects {
+    None,
+    /// The key of the first one.
+    Found(String),
+    /// The bucket is too large to search within the timeout.
+    Unknown,
+}
+
+impl Buckets {
+    /// Searches a bucket for an object whose ACL grants access to anonymous users or to every access key. Noncurrent
+    /// versions count, because they can be read by their IDs.
+    pub async fn find_public_object(&self, bucket: &BucketInfo) -> Result<PublicObjects, StoreError> {
+        let search = self.search_objects(bucket);
+        let found = self.coordinator.env.timeout(SEARCH_TIMEOUT, search).await;
+        found.unwrap_or(Ok(PublicObjects::Unknown))
+    }
+
+    async fn search_objects(&self, bucket: &BucketInfo) -> Result<PublicObjects, StoreError> {
+        let is_public = |object: &Object| has_public_acl(&attributes::to_metadata(&object.headers));
+        let mut rows = VersionRows::of(&self.coordinator, bucket);
+        while let Some(page) = rows.next_page().await? {
+            for (key, version) in page {
+                if version.body.object().is_some_and(is_public) {
+                    return Ok(PublicObjects::Found(key));
+                }
+            }
+        }
+        Ok(PublicObjects::None)
+    }
+
+    /// Turns all settings of a bucket's public access block on or off.
+    pub async fn block_public_access(&self, bucket: &BucketInfo, blocks: bool) -> Result<(), StoreError> {
+        self.set(bucket, &block_public_access(blocks)).await
+    }
+}

@@ -1,0 +1,133 @@
+//! Pauses the lifecycle rules that a forced layout may have restored, until they are [confirmed](LifecycleConfirmation).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::{Setting, Settings, SettingsChange};
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::recovery::LifecycleConfirmation;
+
+use super::Buckets;
+use super::row::BucketRow;
+use crate::common::ids::bucket_id;
+
+/// The interval between searches for paused rules while some are known, and while none are.
+const INTERVAL_WHILE_PAUSED: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The buckets whose rules were paused at the last search. Only the status uses them.
+pub(super) type PausedLifecycles = Mutex<BTreeSet<BucketName>>;
+
+impl Buckets {
+    /// The cached settings of a bucket, or `None` if its lifecycle rules are paused.
+    pub(crate) async fn settings_for_lifecycle(
+        &self,
+        bucket: &BucketInfo,
+    ) -> Result<Option<Arc<Settings>>, StoreError> {
+        let known = self.find_known(&bucket.name).await?;
+        if known.info.id != bucket.id {
+            return Err(StoreError::NoSuchBucket);
+        }
+        Ok(self
+            .allows_rules(known.lifecycle_confirmation)
+            .then_some(known.settings))
+    }
+
+    /// Whether the bucket has rules that are paused, according to a quorum.
+    pub async fn is_lifecycle_paused(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
+        if self.allows_rules(LifecycleConfirmation::default()) {
+            return Ok(false);
+        }
+        let stored = self.stored_bucket(bucket_id(bucket)).await?;
+        Ok(stored.is_some_and(|stored| {
+            let has_rules = stored.row.settings.get(Setting::Lifecycle).is_some();
+            has_rules && !self.allows_rules(stored.row.lifecycle_confirmation())
+        }))
+    }
+
+    /// Resumes the bucket's rules. Fails with [`StoreError::PreconditionFailed`] unless they are exactly `rules`.
+    pub async fn confirm_lifecycle(&self, bucket: &BucketInfo, rules: String) -> Result<(), StoreError> {
+        let change = SettingsChange::from([(Setting::Lifecycle, Some(rules))]);
+        self.set_if(bucket, &change, &change).await?;
+        self.paused().remove(&bucket.name);
+        Ok(())
+    }
+
+    /// The buckets whose rules were recently found to be paused.
+    pub fn paused_lifecycles(&self) -> Vec<BucketName> {
+        self.paused().iter().cloned().collect()
+    }
+
+    /// Keeps [`Self::paused_lifecycles`] up to date until the node stops.
+    #[boxed]
+    pub(crate) async fn watch_paused_lifecycles(&self) {
+        let coordinator = &*self.coordinator;
+        self.until_metadata_loss_after(LayoutVersion::default()).await;
+        loop {
+            let metadata_lost = coordinator.recovery.metadata_lost();
+            let mut interval = INTERVAL_WHILE_PAUSED;
+            match self.find_paused_lifecycles().await {
+                Ok(paused) => {
+                    if paused.is_empty() {
+                        interval = INTERVAL;
+                    }
+                    *self.paused() = paused;
+                }
+                Err(error) => tracing::debug!(%error, "cannot search for paused lifecycle rules; retrying"),
+            }
+            tokio::select! {
+                biased;
+                () = self.until_metadata_loss_after(metadata_lost) => {}
+                () = coordinator.env.clock.sleep(interval) => {}
+            }
+        }
+    }
+
+    /// The confirmation of a row after `change` has produced the settings `changed`.
+    pub(super) fn confirmation_after(
+        &self,
+        row: &BucketRow,
+        change: &SettingsChange,
+        changed: &Settings,
+    ) -> LifecycleConfirmation {
+        if changed.get(Setting::Lifecycle).is_none() {
+            return LifecycleConfirmation::default();
+        }
+        let (names_rules, recovery) = (change.contains_key(&Setting::Lifecycle), &self.coordinator.recovery);
+        (row.lifecycle_confirmation()).after_change::<NodeRules>(names_rules, recovery.metadata_lost())
+    }
+
+    #[boxed]
+    async fn find_paused_lifecycles(&self) -> Result<BTreeSet<BucketName>, StoreError> {
+        let mut paused = BTreeSet::new();
+        for bucket in self.listed_buckets().await? {
+            if bucket.has_settings {
+                self.coordinator.rest(1).await;
+                if self.is_lifecycle_paused(&bucket.info).await? {
+                    paused.insert(bucket.info.name);
+                }
+            }
+        }
+        Ok(paused)
+    }
+
+    async fn until_metadata_loss_after(&self, known: LayoutVersion) {
+        let mut changes = self.coordinator.layouts().changes();
+        while self.coordinator.recovery.metadata_lost() <= known {
+            changes.changed().await;
+        }
+    }
+
+    fn allows_rules(&self, confirmation: LifecycleConfirmation) -> bool {
+        confirmation.allows_rules::<NodeRules>(self.coordinator.recovery.metadata_lost())
+    }
+
+    fn paused(&self) -> MutexGuard<'_, BTreeSet<BucketName>> {
+        self.paused_lifecycles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

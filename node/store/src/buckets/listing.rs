@@ -1,0 +1,172 @@
+//! Listing buckets, in time proportional to their number.
+//!
+//! Names are stored in order and point to bucket rows, which are stored by ID. A complete listing reads both tables. A short page
+//! reads a range of names and then only the buckets that they point to.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use trellis_cluster::Span;
+use trellis_env::boxed;
+use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::Settings;
+use trellis_s3api::store::Rest;
+use trellis_s3api::store::scan::{BucketPage, BucketScan};
+use trellis_spec::listing::Counted;
+use trellis_spec::row::{Address, BucketId, BucketState, Placement, RowKey, successor};
+
+use super::{Buckets, info, name_row};
+use crate::common::ids::bucket_id;
+use crate::common::support::system_table;
+use crate::read_failed;
+
+/// Bucket rows that are read concurrently.
+const CONCURRENT_READS: usize = 32;
+/// For longer pages, reading both tables is cheaper than reading buckets one by one.
+const SHORT_PAGE_MAX_BUCKETS: usize = 1_000;
+/// Names that a short page examines beyond its limit, because some are aliases or name the buckets of other keys.
+const EXTRA_NAMES: usize = 128;
+
+/// A bucket in a listing, which does not include the settings.
+pub(super) struct ListedBucket {
+    pub(super) info: BucketInfo,
+    pub(super) has_settings: bool,
+}
+
+impl Buckets {
+    /// All buckets that the caller owns or has a permission for.
+    #[boxed]
+    pub async fn buckets_of(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
+        let mut all = self.all_buckets().await?;
+        all.retain(|bucket| is_listed_for(caller, bucket));
+        Ok(all)
+    }
+
+    /// All buckets, ordered by name.
+    pub async fn all_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+        let listed = self.listed_buckets().await?;
+        Ok(listed.into_iter().map(|bucket| bucket.info).collect())
+    }
+
+    /// The wanted buckets with their settings, ordered by name. Only buckets that have settings need another read.
+    pub async fn buckets_with_settings(
+        &self,
+        wanted: impl Fn(&BucketInfo) -> bool,
+    ) -> Result<Vec<(BucketInfo, Arc<Settings>)>, StoreError> {
+        let mut listed = self.listed_buckets().await?;
+        listed.retain(|bucket| wanted(&bucket.info));
+        let reads = listed
+            .into_iter()
+            .map(|ListedBucket { info, has_settings }| async move {
+                let settings = match has_settings {
+                    true => self.settings_now(&info).await?,
+                    false => Arc::default(),
+                };
+                Ok((info, settings))
+            });
+        stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
+    }
+
+    /// The settings of each of these buckets. A bucket that has been deleted has none.
+    pub(crate) async fn settings_of_all(&self, buckets: &[BucketInfo]) -> Result<Vec<Arc<Settings>>, StoreError> {
+        let reads = buckets
+            .iter()
+            .cloned()
+            .map(|bucket| async move { self.settings_now(&bucket).await });
+        stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
+    }
+
+    /// The settings as a quorum has them now. Bypasses the cache, which a listing would flood.
+    pub async fn settings_now(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
+        let stored = self.stored_bucket(bucket_id(bucket)).await?;
+        Ok(stored.map(|stored| stored.row.settings).unwrap_or_default())
+    }
+
+    /// Reads both tables concurrently.
+    pub(super) async fn listed_buckets(&self) -> Result<Vec<ListedBucket>, StoreError> {
+        let (names, rows) = tokio::join!(
+            system_table(&self.coordinator, b"n"),
+            system_table(&self.coordinator, b"b")
+        );
+        let named: BTreeSet<BucketId> = names?.iter().filter_map(|(_, row)| name_row(row)).collect();
+        let listed = rows?.into_iter().filter_map(|(_, row)| {
+            self.observe(&row);
+            let is_in_use = row.bucket()?.state != BucketState::Deleted && named.contains(&row.bucket()?.id);
+            Some(ListedBucket {
+                info: row.bucket().filter(|_| is_in_use).and_then(info)?,
+                has_settings: row.extended().is_some_and(|extended| extended.document.is_some()),
+            })
+        });
+        let mut listed: Vec<ListedBucket> = listed.collect();
+        listed.sort_by(|a, b| a.info.name.cmp(&b.info.name));
+        Ok(listed)
+    }
+
+    /// One page of the caller's buckets.
+    #[boxed]
+    pub async fn buckets_page(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError> {
+        let may_be_short = scan.limit <= SHORT_PAGE_MAX_BUCKETS || !scan.prefix.is_empty();
+        if may_be_short && let Some(page) = self.short_page(caller, scan).await? {
+            return Ok(page);
+        }
+        Ok(scan.page_of(self.buckets_of(caller).await?))
+    }
+
+    /// The page, if the first names of its range fill it or are the only ones.
+    pub async fn short_page(&self, caller: &AccessKey, scan: &BucketScan) -> Result<Option<BucketPage>, StoreError> {
+        let (names, rest) = self.first_names(scan).await?;
+        let reads = names.into_iter().map(|(key, id)| async move {
+            let is_own_name = |bucket: &BucketInfo| Address::name(bucket.name.as_str()).key == key;
+            let bucket = self.bucket_by_id(id).await?;
+            Ok::<_, StoreError>(bucket.filter(|bucket| is_own_name(bucket) && is_listed_for(caller, bucket)))
+        });
+        let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
+        let mut buckets = Vec::new();
+        while let Some(bucket) = reads.try_next().await? {
+            if bucket.is_some() && buckets.len() == scan.limit {
+                let rest = Rest::More;
+                return Ok(Some(BucketPage { buckets, rest }));
+            }
+            buckets.extend(bucket);
+        }
+        // After a full page the next one may be empty: ruling that out would take a read of all remaining buckets.
+        let is_complete = rest == Rest::End || buckets.len() == scan.limit;
+        Ok(is_complete.then_some(BucketPage { buckets, rest }))
+    }
+
+    /// The first name rows in the range of a page.
+    async fn first_names(&self, scan: &BucketScan) -> Result<(Vec<(RowKey, BucketId)>, Rest), StoreError> {
+        let prefix = Address::name(&scan.prefix).key;
+        let to = successor(&prefix).expect("a table's letter is below 0xff");
+        let after = scan
+            .after
+            .as_ref()
+            .map(|after| Address::name(&format!("{after}\0")).key);
+        let from = after.unwrap_or_default().max(prefix);
+        if from >= to {
+            return Ok((Vec::new(), Rest::End));
+        }
+        let span = Span {
+            placement: Placement::System,
+            from,
+            to,
+            limit: (scan.limit.saturating_add(EXTRA_NAMES)).min(self.coordinator.limits.scan_max_rows),
+            gate: None,
+        };
+        let page = self
+            .coordinator
+            .list(&span, Counted::All)
+            .await
+            .map_err(read_failed)?
+            .page;
+        let names = page.live().filter_map(|(key, row)| Some((key.clone(), name_row(row)?)));
+        let rest = if page.bound.is_some() { Rest::More } else { Rest::End };
+        Ok((names.collect(), rest))
+    }
+}
+
+fn is_listed_for(caller: &AccessKey, bucket: &BucketInfo) -> bool {
+    bucket.owner == *caller || bucket.grants.iter().any(|grant| grant.key == *caller)
+}

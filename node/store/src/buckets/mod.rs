@@ -1,0 +1,389 @@
+//! Buckets and their names: rows of the system partition, changed by compare-and-swap.
+
+mod aliases;
+pub(crate) mod control;
+mod deletion;
+pub(crate) mod exposure;
+pub(crate) mod gate;
+mod items;
+mod lifecycle;
+mod listing;
+mod pending;
+pub(crate) mod quota;
+mod reconcile;
+pub(crate) mod rights;
+pub mod row;
+mod settings;
+pub mod shards;
+pub(crate) mod usage;
+pub(crate) mod versioning;
+
+use std::sync::Arc;
+
+use trellis_cluster::{Coordinator, SINCE_CONTENT_ADDRESSING, Swapped, Target};
+use trellis_env::boxed;
+use trellis_s3api::bucket::{Access, AccessKey, BucketId as InfoId, BucketInfo, BucketName, Grant};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
+use trellis_s3api::settings::Settings;
+use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::store::Origin;
+use trellis_spec::recovery::LifecycleConfirmation;
+use trellis_spec::register::{Accepted, Content, Fetch, OpId};
+use trellis_spec::row::{self as rows, Address, BucketId, BucketState, Guard, Row, Swap};
+use trellis_spec::stamp::Stamp;
+
+use crate::common::cache::{Cache, Remembered};
+use crate::common::credentials::CredentialCache;
+use crate::common::ids::digest;
+use crate::common::index::BucketIndex;
+use crate::common::support::{CoordinatorExt, require_format};
+use crate::write_failed;
+use control::read_control;
+use items::MarkedBuckets;
+use lifecycle::PausedLifecycles;
+use row::BucketRow;
+use versioning::VersionedBucket;
+
+/// What is remembered of a bucket.
+#[derive(Clone)]
+pub(crate) struct KnownBucket {
+    pub info: BucketInfo,
+    pub settings: Arc<Settings>,
+    pub versioned: Option<VersionedBucket>,
+    lifecycle_confirmation: LifecycleConfirmation,
+}
+
+/// A bucket's row and how it got there.
+pub(crate) struct StoredBucket {
+    pub row: BucketRow,
+    pub op: OpId,
+    pub ballot: Stamp,
+}
+
+/// Buckets: their names, settings, permissions and gates.
+#[derive(Clone)]
+pub struct Buckets {
+    coordinator: Arc<Coordinator>,
+    cache: Arc<Cache<BucketName, KnownBucket>>,
+    credentials: Arc<CredentialCache>,
+    marked: Arc<MarkedBuckets>,
+    paused_lifecycles: Arc<PausedLifecycles>,
+}
+
+impl Buckets {
+    pub fn new(coordinator: Arc<Coordinator>, credentials: Arc<CredentialCache>) -> Self {
+        Buckets {
+            cache: Arc::new(Cache::new(&coordinator)),
+            credentials,
+            paused_lifecycles: Arc::default(),
+            marked: Arc::new(MarkedBuckets::new(coordinator.recovery.clone())),
+            coordinator,
+        }
+    }
+
+    /// The bucket of that name; remembered for a while.
+    #[boxed]
+    pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
+        self.find_known(name).await.map(|known| known.info)
+    }
+
+    /// The same with its settings.
+    async fn find_known(&self, name: &BucketName) -> Result<KnownBucket, StoreError> {
+        match self.cache.get(name) {
+            Remembered::Fresh(known) => Ok(known),
+            Remembered::Aging(known) => {
+                let (this, name) = (self.clone(), name.clone());
+                self.coordinator.spawn_refresh(
+                    "bucket-renewal",
+                    async move { this.look_bucket_up(&name).await.map(drop) },
+                );
+                Ok(known)
+            }
+            Remembered::Nothing => self.look_bucket_up(name).await,
+        }
+    }
+
+    async fn look_bucket_up(&self, name: &BucketName) -> Result<KnownBucket, StoreError> {
+        let since = self.cache.now();
+        let Some(known) = self.current_bucket(name).await? else {
+            self.cache.remove(name);
+            return Err(StoreError::NoSuchBucket);
+        };
+        self.cache.insert(name.clone(), known.clone(), since);
+        Ok(known)
+    }
+
+    async fn current_bucket(&self, name: &BucketName) -> Result<Option<KnownBucket>, StoreError> {
+        let Some((_, id)) = self.named(name).await? else {
+            return Ok(None);
+        };
+        let bucket = self.stored_bucket(id).await?;
+        let bucket = bucket.filter(|stored| stored.row.bucket.state != BucketState::Deleted);
+        let known = |stored: StoredBucket| {
+            Some(KnownBucket {
+                info: info(&stored.row.bucket)?,
+                versioned: VersionedBucket::of(&stored),
+                lifecycle_confirmation: stored.row.lifecycle_confirmation(),
+                settings: stored.row.settings,
+            })
+        };
+        Ok(bucket.and_then(known))
+    }
+
+    /// The bucket of that name as a quorum has it now, bypassing the cache.
+    pub async fn bucket_now(&self, name: &BucketName) -> Result<Option<BucketInfo>, StoreError> {
+        match self.named(name).await? {
+            Some((_, id)) => self.bucket_by_id(id).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The bucket with that ID as a quorum has it now, unless it was deleted.
+    pub(crate) async fn bucket_by_id(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
+        let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Head).await?;
+        let bucket = found.live().inspect(|row| self.observe(row)).and_then(Row::bucket);
+        Ok(bucket
+            .filter(|bucket| bucket.state != BucketState::Deleted)
+            .and_then(info))
+    }
+
+    /// Records the facts in a bucket's row that outlive the cache. A quorum must hold the row.
+    fn observe(&self, row: &Row) {
+        self.marked.observe(row);
+        self.coordinator.shard_maps.observe(row);
+    }
+
+    /// What is remembered of a bucket is over, under all of its names.
+    fn forget_bucket(&self, id: BucketId) {
+        self.cache.remove_where(|known| known.info.id.0 == id.0);
+        // Child keys depend on the owner of the bucket.
+        self.credentials.evict_bucket(InfoId(id.0));
+    }
+
+    /// Creates a bucket: its row first, its name last.
+    #[boxed]
+    pub(crate) async fn new_bucket(
+        &self,
+        origin: &Origin,
+        name: &BucketName,
+        addressing: Option<ContentAddressing>,
+    ) -> Result<BucketInfo, StoreError> {
+        if addressing.is_some() {
+            require_format(&self.coordinator, SINCE_CONTENT_ADDRESSING).await?;
+        }
+        let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
+        let stored = self
+            .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)
+            .await?;
+        // A repeated invocation finds the bucket of its first attempt, which can have other settings than this one requests.
+        if addressing.is_some() && addressing != stored.row.settings.content_addressing() {
+            return Err(StoreError::BucketAlreadyOwnedByYou);
+        }
+        let created = info(&stored.row.bucket).ok_or(StoreError::SlowDown)?;
+        let known = KnownBucket {
+            info: created.clone(),
+            versioned: VersionedBucket::of(&stored),
+            lifecycle_confirmation: stored.row.lifecycle_confirmation(),
+            settings: stored.row.settings,
+        };
+        self.cache.insert(name.clone(), known, self.cache.now());
+        Ok(created)
+    }
+
+    async fn create_for(
+        &self,
+        owner: &AccessKey,
+        name: &BucketName,
+        invocation: Option<&str>,
+        settings: Settings,
+    ) -> Result<StoredBucket, StoreError> {
+        let op = invocation.map_or_else(
+            || self.coordinator.fresh_op(),
+            |invocation| {
+                OpId(digest(&[
+                    owner.as_str().as_bytes(),
+                    invocation.as_bytes(),
+                    name.as_str().as_bytes(),
+                ]))
+            },
+        );
+        let mut guard = match self.taken(name).await? {
+            Some(taken) if taken.op != op => self.name_is_taken(owner, Some(taken)).await?,
+            Some(_) | None => Guard::Absent,
+        };
+        let id = BucketId(self.coordinator.env.random_id());
+        let bucket = rows::Bucket {
+            id,
+            name: name.as_str().to_owned(),
+            created_ms: self.coordinator.now_ms(),
+            owner: owner.as_str().to_owned(),
+            grants: Default::default(),
+            shards: BucketIndex::SHARDS,
+            state: BucketState::Active,
+        };
+        let content = Content::Value(BucketRow::with_settings(bucket, settings).write());
+        let target = Target::of(Address::bucket(id));
+        self.coordinator
+            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .await
+            .map_err(write_failed)?;
+        const TRIES: usize = 3;
+        for _ in 0..TRIES {
+            let named = Content::Value(Row::Name(rows::BucketName { bucket: id }));
+            let swap = Swap { guard, content: named };
+            let target = Target::of(Address::name(name.as_str()));
+            match self
+                .coordinator
+                .swap(&target, op, swap, u64::MAX)
+                .await
+                .map_err(write_failed)?
+            {
+                Swapped::Written(accepted) => return self.created(&accepted).await,
+                Swapped::Refused(current) => match self.name_is_taken(owner, current).await {
+                    Ok(next) => guard = next,
+                    Err(error) => {
+                        self.forget_nameless(id).await;
+                        return Err(error);
+                    }
+                },
+            }
+        }
+        Err(StoreError::SlowDown)
+    }
+
+    /// The name's row.
+    async fn taken(&self, name: &BucketName) -> Result<Option<Accepted<Row>>, StoreError> {
+        let found = read_control(&self.coordinator, Address::name(name.as_str()), Fetch::Head).await?;
+        Ok(found.accepted)
+    }
+
+    /// Deletes the row of a bucket that did not get its name. What fails here is invisible to clients.
+    async fn forget_nameless(&self, id: BucketId) {
+        let target = Target::of(Address::bucket(id));
+        if let Err(error) = self
+            .coordinator
+            .write(&target, self.coordinator.fresh_op(), Content::Tombstone, u64::MAX)
+            .await
+        {
+            tracing::info!(%error, "failed to delete the row of a bucket whose name was already taken");
+        }
+    }
+
+    /// The bucket that the name stands for now: a repeat finds the one that its first attempt created.
+    async fn created(&self, name: &Accepted<Row>) -> Result<StoredBucket, StoreError> {
+        let id = name.content.live().and_then(name_row).ok_or(StoreError::SlowDown)?;
+        let stored = self.stored_bucket(id).await?.ok_or(StoreError::SlowDown)?;
+        if stored.row.bucket.state == BucketState::Deleted {
+            return Err(StoreError::SlowDown);
+        }
+        Ok(stored)
+    }
+
+    /// Somebody has the name, unless what has it is deleted: then it is free for the request that finds it so.
+    async fn name_is_taken(&self, caller: &AccessKey, current: Option<Accepted<Row>>) -> Result<Guard, StoreError> {
+        let Some(current) = current else {
+            return Ok(Guard::Absent);
+        };
+        let Some(id) = current.content.live().and_then(name_row) else {
+            return Ok(Guard::Absent);
+        };
+        match self.stored_bucket(id).await? {
+            Some(stored) if stored.row.bucket.state == BucketState::Deleted => Ok(Guard::MadeBy(current.op)),
+            Some(stored) if stored.row.bucket.owner == caller.as_str() => Err(StoreError::BucketAlreadyOwnedByYou),
+            Some(_) | None => Err(StoreError::BucketAlreadyExists),
+        }
+    }
+
+    /// The name's row: who made it and the bucket that it stands for.
+    pub async fn named(&self, name: &BucketName) -> Result<Option<(OpId, BucketId)>, StoreError> {
+        let taken = self.taken(name).await?;
+        let id = taken
+            .as_ref()
+            .and_then(|accepted| accepted.content.live())
+            .and_then(name_row);
+        Ok(taken.map(|accepted| accepted.op).zip(id))
+    }
+
+    /// The bucket's row as a quorum knows it.
+    pub(crate) async fn stored_bucket(&self, id: BucketId) -> Result<Option<StoredBucket>, StoreError> {
+        let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Full).await?;
+        let Some(accepted) = found.accepted else {
+            return Ok(None);
+        };
+        let Some(row) = accepted.content.live() else {
+            return Ok(None);
+        };
+        self.observe(row);
+        let unreadable = || StoreError::Internal(format!("cannot decode the metadata of bucket {id:?}"));
+        let (op, ballot) = (accepted.op, accepted.ballot);
+        let row = BucketRow::read(row).ok_or_else(unreadable)?;
+        Ok(Some(StoredBucket { row, op, ballot }))
+    }
+
+    /// The row of a bucket that is in use. An abandoned deletion is undone, because its gates may still be open, and then no
+    /// client's request would notice it.
+    #[boxed]
+    async fn active_bucket(&self, id: BucketId) -> Result<StoredBucket, StoreError> {
+        let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        if matches!(stored.row.bucket.state, BucketState::Deleting { .. }) && self.reopen_gate(id).await?.is_some() {
+            stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        }
+        match stored.row.bucket.state {
+            BucketState::Active => Ok(stored),
+            // It is decided soon whether there is a bucket.
+            BucketState::Deleting { .. } => Err(StoreError::SlowDown),
+            BucketState::Deleted => Err(StoreError::NoSuchBucket),
+        }
+    }
+
+    /// Replaces a bucket's row if it is still the one that `current` made; the ballot of the new one if so.
+    pub(crate) async fn swap_bucket(
+        &self,
+        current: OpId,
+        op: OpId,
+        row: BucketRow,
+    ) -> Result<Option<Stamp>, StoreError> {
+        let target = Target::of(Address::bucket(row.bucket.id));
+        let swap = Swap {
+            guard: Guard::MadeBy(current),
+            content: Content::Value(row.write()),
+        };
+        match self
+            .coordinator
+            .swap(&target, op, swap, u64::MAX)
+            .await
+            .map_err(write_failed)?
+        {
+            Swapped::Written(accepted) => {
+                accepted.content.live().into_iter().for_each(|row| self.observe(row));
+                Ok(Some(accepted.ballot))
+            }
+            Swapped::Refused(_) => Ok(None),
+        }
+    }
+}
+
+fn name_row(row: &Row) -> Option<BucketId> {
+    let Row::Name(name) = row else {
+        return None;
+    };
+    Some(name.bucket)
+}
+
+pub(crate) fn info(bucket: &rows::Bucket) -> Option<BucketInfo> {
+    let grant = |(key, grant): (&String, &rows::Grant)| Grant {
+        key: AccessKey(key.clone()),
+        access: match grant {
+            rows::Grant::Read => Access::Read,
+            rows::Grant::ReadWrite => Access::ReadWrite,
+        },
+    };
+    Some(BucketInfo {
+        id: InfoId(bucket.id.0),
+        name: BucketName::parse(&bucket.name).ok()?,
+        created: Timestamp::from_ms(bucket.created_ms),
+        owner: AccessKey(bucket.owner.clone()),
+        grants: bucket.grants.iter().map(grant).collect(),
+    })
+}

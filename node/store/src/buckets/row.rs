@@ -1,0 +1,134 @@
+//! A bucket's row: what every version knows of a bucket, and what its owner has set for it.
+//!
+//! A bucket without settings has the row that it always had, so that older nodes serve it too. One with settings has an
+//! extended row, which they cannot read: a node that does not know a policy must not answer in its place.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use trellis_cluster::{
+    CONTENT_ADDRESSING_FIELD, ITEMS_FIELD, LIFECYCLE_FIELD, SHARDS_FIELD, decode, decode_settings, encode,
+    encode_settings,
+};
+use trellis_s3api::settings::{Setting, Settings};
+use trellis_spec::recovery::LifecycleConfirmation;
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Base, Blob, BlockName, Bucket, BucketState, Document, Extended, Inline, Row};
+use trellis_spec::shard::ShardMap;
+
+/// All that a bucket's row says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketRow {
+    pub bucket: Bucket,
+    pub settings: Arc<Settings>,
+    /// Those of later versions are kept.
+    pub fields: BTreeMap<u16, Blob>,
+}
+
+impl BucketRow {
+    /// A bucket for which nothing is set.
+    pub fn new(bucket: Bucket) -> Self {
+        BucketRow {
+            bucket,
+            settings: Arc::default(),
+            fields: BTreeMap::new(),
+        }
+    }
+
+    /// A new bucket with its initial settings.
+    pub(super) fn with_settings(bucket: Bucket, settings: Settings) -> Self {
+        let addressing = settings.get(Setting::ContentAddressing);
+        let field = addressing.map(|document| (CONTENT_ADDRESSING_FIELD, Blob::from(document.as_bytes())));
+        BucketRow {
+            bucket,
+            fields: field.into_iter().collect(),
+            settings: Arc::new(settings),
+        }
+    }
+
+    /// Reads a whole row; nothing if it is no bucket's, or if its settings cannot be read.
+    pub fn read(row: &Row) -> Option<Self> {
+        let bucket = row.bucket()?.clone();
+        let Some(extended) = row.extended() else {
+            return Some(BucketRow::new(bucket));
+        };
+        let settings = match &extended.document {
+            Some(document) => decode_settings(document.text.bytes.as_ref()?)?,
+            None => Settings::default(),
+        };
+        Some(BucketRow {
+            bucket,
+            settings: Arc::new(settings),
+            fields: extended.fields.clone(),
+        })
+    }
+
+    /// Whether the bucket has, or has had, K2V items.
+    pub(super) fn has_items(&self) -> bool {
+        self.fields.contains_key(&ITEMS_FIELD)
+    }
+
+    /// The row of the bucket after its first K2V item.
+    pub(super) fn with_items(mut self) -> Self {
+        self.fields.insert(ITEMS_FIELD, Blob::from(&[][..]));
+        self
+    }
+
+    /// The shard map; `None` if it cannot be decoded.
+    pub(super) fn shard_map(&self) -> Option<ShardMap> {
+        match self.fields.get(&SHARDS_FIELD) {
+            Some(field) => decode(field).ok(),
+            None => Some(ShardMap::single(self.bucket.id)),
+        }
+    }
+
+    pub(super) fn set_shard_map(&mut self, map: &ShardMap) {
+        self.fields.insert(SHARDS_FIELD, Blob::from(&encode(map)[..]));
+    }
+
+    /// A field that cannot be decoded confirms nothing.
+    pub(super) fn lifecycle_confirmation(&self) -> LifecycleConfirmation {
+        let version = self.fields.get(&LIFECYCLE_FIELD).and_then(|field| decode(field).ok());
+        LifecycleConfirmation(version.unwrap_or_default())
+    }
+
+    /// The field is omitted unless a forced layout has affected the rows of buckets.
+    pub(super) fn set_lifecycle_confirmation(&mut self, confirmation: LifecycleConfirmation) {
+        if confirmation == LifecycleConfirmation::default() {
+            self.fields.remove(&LIFECYCLE_FIELD);
+        } else {
+            let field = Blob::from(&encode(&confirmation.0)[..]);
+            self.fields.insert(LIFECYCLE_FIELD, field);
+        }
+    }
+
+    /// Claims the bucket for a deletion, which will also check its K2V items.
+    pub(super) fn claim(&mut self, by: OpId, since_ms: u64) {
+        self.bucket.state = BucketState::Deleting { by, since_ms };
+        if let Some(field) = self.fields.get_mut(&ITEMS_FIELD) {
+            *field = Blob::from(&by.0[..]);
+        }
+    }
+
+    /// The row that says this.
+    pub fn write(self) -> Row {
+        if self.settings.is_empty() && self.fields.is_empty() {
+            return Row::Bucket(self.bucket);
+        }
+        let document = (!self.settings.is_empty()).then(|| {
+            let text = encode_settings(&self.settings);
+            Document {
+                size: text.len() as u64,
+                text: Inline {
+                    digest: BlockName::of(&text),
+                    bytes: Some(Blob::from(&text[..])),
+                },
+            }
+        });
+        Row::Extended(Extended {
+            base: Base::Bucket(self.bucket),
+            document,
+            fields: self.fields,
+        })
+    }
+}

@@ -1,0 +1,104 @@
+//! What the owner of a bucket has set for it, in the bucket's row.
+
+use std::sync::Arc;
+
+use trellis_cluster::{SINCE_EXTENDED_ROWS, SINCE_VERSIONING};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::settings::{Setting, Settings, SettingsChange};
+
+use super::versioning::open_gate;
+use super::{Buckets, KnownBucket};
+use crate::common::ids::bucket_id;
+use crate::common::support::{CoordinatorExt, require_format};
+
+impl Buckets {
+    /// The settings of a bucket, as old as what is remembered of the bucket itself.
+    #[boxed]
+    pub(crate) async fn settings_of(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
+        let known = self.find_known(&bucket.name).await?;
+        if known.info.id == bucket.id {
+            Ok(known.settings)
+        } else {
+            Err(StoreError::NoSuchBucket)
+        }
+    }
+
+    /// The same for a write that is under way: it goes by what was known when its bucket was looked up, and asks nobody again.
+    pub(crate) async fn settings_at_hand(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
+        match self.cache.last(&bucket.name) {
+            Some(known) if known.info.id == bucket.id => Ok(known.settings),
+            Some(_) | None => self.settings_of(bucket).await,
+        }
+    }
+
+    /// Whether the bucket allowed local reads when it was last looked up.
+    pub fn allows_local_reads(&self, bucket: &BucketInfo) -> bool {
+        let allows = |known: &KnownBucket| known.settings.consistency().allows_local_reads();
+        self.cache.peek(&bucket.name, allows).is_some_and(|(allows, _)| allows)
+    }
+
+    /// Sets what a bucket may hold. Other nodes go by what was before for `limits.control_cache_ms`.
+    pub async fn set_quota(&self, bucket: &BucketInfo, quota: &Quota) -> Result<(), StoreError> {
+        self.set(bucket, &quota.change()).await
+    }
+
+    /// Changes settings of a bucket. Other nodes go by what was before for `limits.control_cache_ms`.
+    pub async fn set(&self, bucket: &BucketInfo, change: &SettingsChange) -> Result<(), StoreError> {
+        self.set_if(bucket, change, &SettingsChange::new()).await
+    }
+
+    /// Fails with [`StoreError::PreconditionFailed`] unless the bucket has the `expected` settings.
+    #[boxed]
+    pub(super) async fn set_if(
+        &self,
+        bucket: &BucketInfo,
+        change: &SettingsChange,
+        expected: &SettingsChange,
+    ) -> Result<(), StoreError> {
+        const TRIES: usize = 5;
+        let id = bucket_id(bucket);
+        for _ in 0..TRIES {
+            let stored = self.active_bucket(id).await?;
+            let mut row = stored.row;
+            if (expected.iter()).any(|(setting, text)| row.settings.get(*setting) != text.as_deref()) {
+                return Err(StoreError::PreconditionFailed);
+            }
+            let changed = row.settings.changed(change).ok_or(StoreError::EntityTooLarge)?;
+            let confirmation = self.confirmation_after(&row, change, &changed);
+            if changed == *row.settings && confirmation == row.lifecycle_confirmation() {
+                // An earlier request with an unknown outcome may have made this change without publishing it.
+                let is_repeat = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
+                if is_repeat && open_gate(&changed).is_versioned() {
+                    self.publish_versioning(id, open_gate(&changed), stored.ballot).await;
+                    self.forget_bucket(id);
+                }
+                return Ok(());
+            }
+            row.settings.check_transition(&changed)?;
+            let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
+            let gate = (versioning(&changed) != versioning(&row.settings)).then(|| open_gate(&changed));
+            row.settings = Arc::new(changed);
+            row.set_lifecycle_confirmation(confirmation);
+            require_format(
+                &self.coordinator,
+                gate.map_or(SINCE_EXTENDED_ROWS, |_| SINCE_VERSIONING),
+            )
+            .await?;
+            let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
+            // Also after a failure: what was known of it may be over.
+            self.forget_bucket(id);
+            if let Some(ballot) = swapped? {
+                if let Some(gate) = gate {
+                    self.publish_versioning(id, gate, ballot).await;
+                    // A lookup that ran concurrently may have cached the previous state.
+                    self.forget_bucket(id);
+                }
+                return Ok(());
+            }
+        }
+        Err(StoreError::SlowDown)
+    }
+}

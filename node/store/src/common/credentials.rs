@@ -1,0 +1,35 @@
+//! The cache of access keys. Changes to buckets invalidate it too, because child keys depend on the owner of their bucket.
+
+use std::sync::Arc;
+
+use trellis_s3api::bucket::{AccessKey, BucketId, Credential, Delegation};
+
+use super::cache::Cache;
+
+pub(crate) type CredentialCache = Cache<AccessKey, KnownKey>;
+
+/// A cached access key, with the limits that it inherits.
+#[derive(Clone)]
+pub struct KnownKey {
+    pub credential: Credential,
+    pub ends_ms: Option<u64>,
+    pub(crate) delegation: Option<Delegation>,
+    pub name: Arc<str>,
+    /// The bucket whose namespace the name is in, unless the name is global.
+    pub(crate) namespace: Option<BucketId>,
+}
+
+impl CredentialCache {
+    /// Removes a key and its children.
+    pub(crate) fn evict_key(&self, id: &str) {
+        self.remove(&AccessKey(id.to_owned()));
+        let is_parent = |delegation: &Delegation| delegation.parent.as_str() == id;
+        self.remove_where(|known| known.delegation.as_ref().is_some_and(is_parent));
+    }
+
+    /// Removes the child keys that were created for a bucket.
+    pub(crate) fn evict_bucket(&self, bucket: BucketId) {
+        let is_for_bucket = |delegation: &Delegation| delegation.bucket == bucket;
+        self.remove_where(|known| known.delegation.as_ref().is_some_and(is_for_bucket));
+    }
+}

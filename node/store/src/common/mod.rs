@@ -1,0 +1,9 @@
+//! Types and helpers that several components of the store use.
+
+pub(crate) mod cache;
+pub(crate) mod cause;
+pub(crate) mod credentials;
+pub mod ids;
+pub mod index;
+pub(crate) mod session;
+pub mod support;

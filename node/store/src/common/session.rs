@@ -1,0 +1,36 @@
+//! Session tokens: a ballot of one row, in the form in which clients carry it.
+
+use trellis_s3api::reads::SessionToken;
+use trellis_spec::local::Token;
+use trellis_spec::row::Address;
+use trellis_spec::stamp::Stamp;
+
+use super::ids::digest;
+
+/// The token that a client receives for a row.
+pub(crate) fn client_token(row: &Address, token: Token) -> SessionToken {
+    match token {
+        Token::Ballot(ballot) => SessionToken::Position {
+            key: row_id(row),
+            order: u128::from(ballot.time) << 64 | u128::from(ballot.by.0),
+        },
+        Token::None | Token::Quorum => SessionToken::Quorum,
+    }
+}
+
+/// What a client's token requires of a row. Ballots of different rows cannot be compared, and a key changes its row when it
+/// is first written with versioning.
+pub(crate) fn row_token(row: &Address, token: Option<SessionToken>) -> Token {
+    match token {
+        None => Token::None,
+        Some(SessionToken::Position { key, order }) if key == row_id(row) => {
+            Token::Ballot(Stamp::new((order >> 64) as u64, order as u64))
+        }
+        Some(SessionToken::Position { .. } | SessionToken::Quorum) => Token::Quorum,
+    }
+}
+
+/// The key of the row includes the bucket's ID, and is the same in every shard.
+fn row_id(row: &Address) -> u64 {
+    u128::from_be_bytes(digest(&[&row.key])) as u64
+}

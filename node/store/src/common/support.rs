@@ -1,0 +1,146 @@
+//! Helpers that all parts of the store share, and that need only the coordinator.
+
+use trellis_cluster::{Coordinator, Span, Workers, nodes_unready_for_format};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_spec::listing::Counted;
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Address, Placement, Row, RowKey, VersionId, successor};
+
+use super::ids::bucket_id;
+use crate::{read_failed, write_failed};
+
+/// Identifiers, times and background tasks, as the store uses them.
+pub trait CoordinatorExt {
+    /// A random operation ID, for an operation that is not retried under the same ID.
+    fn fresh_op(&self) -> OpId;
+
+    /// A random version ID.
+    fn fresh_version(&self) -> VersionId;
+
+    /// Milliseconds since the Unix epoch, by this node's clock. Never used for ordering, or for anything irreversible.
+    fn now_ms(&self) -> u64;
+
+    /// The time by which an irreversible action is [due](trellis_spec::date).
+    fn due_ms(&self) -> u64;
+
+    /// The `Last-Modified` time of new data, from which its age is counted.
+    fn creation_ms(&self) -> u64;
+
+    /// The deadline for proposing a row whose blocks are referenced from now on. An earlier deadline lets the space be
+    /// reclaimed sooner after an overwrite, so a body that is known to be small gets a short one.
+    fn until_us(&self, size: Option<u64>) -> u64;
+
+    /// Refreshes a cache entry in the background. Errors are ignored: a request repeats the lookup and reports them.
+    fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static);
+
+    /// The progress of this node's background workers, for `trellis worker list`.
+    fn worker_progress(&self) -> &Workers;
+}
+
+impl CoordinatorExt for Coordinator {
+    fn fresh_op(&self) -> OpId {
+        OpId(self.env.random_id())
+    }
+
+    fn fresh_version(&self) -> VersionId {
+        VersionId(self.env.random_id())
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.env.clock.wall_us() / 1000
+    }
+
+    fn due_ms(&self) -> u64 {
+        self.due_us() / 1000
+    }
+
+    fn creation_ms(&self) -> u64 {
+        self.creation_us() / 1000
+    }
+
+    fn until_us(&self, size: Option<u64>) -> u64 {
+        let limits = &self.limits;
+        let slowest = limits.upload_slowest_kib_s.max(1);
+        let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add((bytes >> 10) / slowest));
+        let valid_s = needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s));
+        // By then, for the clocks of others may be ahead, and its stamp with them.
+        let latest_us = self.latest_us();
+        latest_us.saturating_add(valid_s.saturating_mul(1_000_000))
+    }
+
+    fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static) {
+        let lookup = async move { drop(lookup.await) };
+        self.env.spawner.spawn(name, Box::pin(lookup));
+    }
+
+    fn worker_progress(&self) -> &Workers {
+        &self.replica.repairs().workers
+    }
+}
+
+/// The [deadline](CoordinatorExt::until_us) for proposing this row, even if it has a ballot from the future. Fails if this node's
+/// clock may be wrong, because references with a deadline from that clock might never be collected.
+#[boxed]
+pub(crate) async fn deadline_for<'a>(
+    coordinator: &'a Coordinator,
+    row: &'a Address,
+    size: Option<u64>,
+) -> Result<u64, StoreError> {
+    coordinator.check_clock().await.map_err(write_failed)?;
+    let until_us = coordinator.until_us(size);
+    Ok(until_us.saturating_add(coordinator.deadline_extension_us(row).await))
+}
+
+/// All live rows of a table of the system partition.
+pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Result<Vec<(RowKey, Row)>, StoreError> {
+    let to = successor(prefix).expect("a table's letter is below 0xff");
+    let mut from = prefix.to_vec();
+    let mut rows = Vec::new();
+    loop {
+        let limit = coordinator.limits.scan_max_rows;
+        let span = Span {
+            placement: Placement::System,
+            from,
+            to: to.clone(),
+            limit,
+            gate: None,
+        };
+        let listed = coordinator.list(&span, Counted::All).await.map_err(read_failed)?;
+        rows.extend(listed.page.live().map(|(key, row)| (key.clone(), row.clone())));
+        match listed.page.bound {
+            Some(bound) => from = bound,
+            None => return Ok(rows),
+        }
+    }
+}
+
+/// Waits briefly for the reconciliation after a forced layout, before which nothing may be deleted.
+pub(crate) async fn require_reconciled(coordinator: &Coordinator) -> Result<(), StoreError> {
+    coordinator.await_reconciliation().await.map_err(|_| unreconciled())
+}
+
+/// The same before a write to a bucket, which has to wait only if it could reach the wrong shard.
+pub(crate) async fn require_writable(coordinator: &Coordinator, bucket: &BucketInfo) -> Result<(), StoreError> {
+    let writable = coordinator.await_writable(bucket_id(bucket)).await;
+    writable.map_err(|_| unreconciled())
+}
+
+fn unreconciled() -> StoreError {
+    let message = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
+    StoreError::Unavailable(message.to_owned())
+}
+
+/// Fails unless every node of the cluster can read `format`.
+pub(crate) async fn require_format(coordinator: &Coordinator, format: u32) -> Result<(), StoreError> {
+    let waits_for = nodes_unready_for_format(coordinator, format).await;
+    if waits_for.is_empty() {
+        return Ok(());
+    }
+    let waits_for: Vec<String> = waits_for.iter().map(ToString::to_string).collect();
+    Err(StoreError::Unavailable(format!(
+        "this change requires every node to run this version or a later one: {}",
+        waits_for.join("; ")
+    )))
+}

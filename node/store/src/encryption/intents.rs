@@ -1,0 +1,217 @@
+//! Write intents, which keep a write from taking effect after its encryption key was deleted ([`trellis_spec::key_deletion`]).
+//!
+//! Only writes with a named key need one, because the default key cannot be deleted. An intent is an entry with a random name, a
+//! *slot*. A process overwrites a slot once the write in it is decided, so it has about as many slots as concurrent writes.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use trellis_cluster::Target;
+use trellis_cluster::deleted_with_bucket;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::encryption::{DEFAULT_KEY, Seal};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::block::Finding;
+use trellis_spec::key_deletion::{Admission, AdmissionStep, WriteEnd, may_reuse_intent};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
+
+use super::secrets::EncryptionKeys;
+use crate::common::support::CoordinatorExt;
+use crate::object::attributes::Headers;
+use crate::{entries, read_failed};
+
+/// The kind of the entries.
+const KIND: &str = "encryption-write";
+/// Intents that a deletion fences concurrently.
+const FENCE_CONCURRENCY: usize = 16;
+
+/// The slots that this process may overwrite.
+pub(crate) type FreeSlots = Arc<Mutex<Vec<String>>>;
+
+/// A write that may be in progress.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intent {
+    /// The name of the encryption key.
+    key: String,
+    row: Address,
+    /// The row is proposed under no later stamp.
+    until_us: u64,
+}
+
+/// Permission to propose a row. If it is dropped, the intent stays until the key is deleted.
+pub struct Permit {
+    /// The row may be proposed under no later stamp.
+    pub(crate) until_us: u64,
+    slot: Option<(String, FreeSlots)>,
+}
+
+impl Permit {
+    /// A permit for a write that needs no intent.
+    pub(crate) fn without_intent(until_us: u64) -> Self {
+        Permit { until_us, slot: None }
+    }
+
+    /// Whether the write uses an encryption key that can be deleted.
+    pub(crate) fn has_intent(&self) -> bool {
+        self.slot.is_some()
+    }
+
+    /// Frees the slot if the write's `result` allows it.
+    pub fn finish<T, E>(self, result: &Result<T, E>) {
+        self.end(match result {
+            Ok(_) => WriteEnd::Decided,
+            Err(_) => WriteEnd::Unknown,
+        });
+    }
+
+    fn end(self, end: WriteEnd) {
+        if let Some((slot, free)) = self.slot.filter(|_| may_reuse_intent::<NodeRules>(end)) {
+            free.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
+        }
+    }
+}
+
+impl EncryptionKeys {
+    /// Obtains permission to propose `content` until `until_us` at the latest. Fails if its encryption key is being deleted.
+    pub async fn permit(
+        &self,
+        row: impl FnOnce() -> Address,
+        content: &Content<Row>,
+        until_us: u64,
+    ) -> Result<Permit, StoreError> {
+        let annotation = content.live().and_then(Row::annotation);
+        let object = content.live().and_then(Row::object);
+        let headers = object
+            .or(annotation.map(|annotation| &annotation.text))
+            .map(|object| &object.headers);
+        let Some((headers, key)) = headers.and_then(|headers| Some((headers, deletable_key(headers)?))) else {
+            return Ok(Permit::without_intent(until_us));
+        };
+        let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
+        let row = row();
+        // Boxed, so that other writes do not carry its state.
+        Box::pin(async move {
+            let valid_us = deadline_us.saturating_add(self.coordinator.deadline_extension_us(&row).await);
+            let until_us = until_us.min(self.coordinator.latest_us().saturating_add(valid_us));
+            self.admit_intent(Intent { key, row, until_us }, headers).await
+        })
+        .await
+    }
+
+    async fn admit_intent(&self, intent: Intent, headers: &Headers) -> Result<Permit, StoreError> {
+        let free = self.free_slots.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let slot = free.unwrap_or_else(|| hex(&self.coordinator.env.random_id()));
+        let target = Target::of(Address::entry(KIND, &slot));
+        let permit = Permit {
+            until_us: intent.until_us,
+            slot: Some((slot, Arc::clone(&self.free_slots))),
+        };
+        let mut admission = Admission::default();
+        loop {
+            match admission.step::<NodeRules>() {
+                AdmissionStep::RecordIntent => {
+                    let json = serde_json::to_vec(&intent).map_err(|error| StoreError::Internal(error.to_string()))?;
+                    let text = Blob::from(&json[..]);
+                    let content = Content::Value(Row::Entry(Entry { text }));
+                    // After a failure the slot is abandoned: this write could still replace a later intent in it.
+                    let written = self
+                        .coordinator
+                        .write(&target, self.coordinator.fresh_op(), content, u64::MAX);
+                    written.await.map_err(read_failed)?;
+                    admission.on_recorded();
+                }
+                AdmissionStep::ReadKey => admission.on_key(self.key_state(&intent.key, headers).await?),
+                AdmissionStep::Propose => return Ok(permit),
+                AdmissionStep::Reject => {
+                    permit.end(WriteEnd::Decided);
+                    return Err(StoreError::InvalidRequest(format!(
+                        "The encryption key {} was deleted while the object was being written",
+                        intent.key
+                    )));
+                }
+            }
+        }
+    }
+
+    /// The intents that name an encryption key, with their slots.
+    pub async fn list_intents(&self, key: &str) -> Result<Vec<(String, Intent)>, StoreError> {
+        let mut intents = Vec::new();
+        for (slot, text) in entries::list(&self.coordinator, KIND).await? {
+            let intent = parse(&text)?;
+            intents.extend((intent.key == key).then_some((slot, intent)));
+        }
+        Ok(intents)
+    }
+
+    /// Ensures that each of these writes has already taken effect or never will, and removes its intent.
+    pub(crate) async fn fence_intents(&self, intents: Vec<(String, Intent)>) -> Result<(), StoreError> {
+        let fences = stream::iter(intents).map(|(slot, intent)| async move {
+            self.fence(&intent).await?;
+            if let Some(stored) = entries::get(&self.coordinator, KIND, &slot).await?
+                && parse(&stored.text)? == intent
+            {
+                entries::change(&self.coordinator, KIND, &slot, Some(stored.made_by), None).await?;
+            }
+            Ok(())
+        });
+        fences.buffer_unordered(FENCE_CONCURRENCY).try_collect().await
+    }
+
+    async fn fence(&self, intent: &Intent) -> Result<(), StoreError> {
+        let (coordinator, limits) = (&self.coordinator, &self.coordinator.limits);
+        // Replicas reject stamps that are far ahead of their clocks. The wait affects only whether the fence succeeds.
+        let mut ahead = Duration::from_micros(intent.until_us.saturating_sub(coordinator.env.clock.wall_us()));
+        let ahead_max = Duration::from_millis(2 * limits.clock_skew_max_ms + limits.request_deadline_ms);
+        // Waiting gains nothing if the ballot of the row is already in the future.
+        if ahead > ahead_max && coordinator.probe_extension_us(&intent.row).await > 0 {
+            ahead = Duration::ZERO;
+        }
+        if ahead > ahead_max {
+            return Err(StoreError::Unavailable(format!(
+                "a node whose clock was ahead started a write with this key; retry in {} s",
+                ahead.as_secs()
+            )));
+        }
+        coordinator.env.clock.sleep(ahead).await;
+        self.fence_row(&intent.row, intent.until_us).await?;
+        // The intent of a versioned write names its attempt log, to which nothing can be added any more.
+        if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
+            let found = coordinator
+                .read(&Target::of(intent.row.clone()), Fetch::Head)
+                .await
+                .map_err(read_failed)?;
+            let log = found.live().and_then(Row::attempt_log);
+            for attempt in log.map_or_else(Vec::new, |log| log.inquiries::<NodeRules>(&intent.row)) {
+                self.fence_row(&attempt.row, attempt.until).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fence_row(&self, row: &Address, until_us: u64) -> Result<(), StoreError> {
+        // No row has this version, so the inquiry always settles the row.
+        let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
+        match coordinator.inquire(row, version, until_us).await {
+            Finding::Dead(_) => Ok(()),
+            Finding::Unreached if deleted_with_bucket(coordinator, row, version).await.is_some() => Ok(()),
+            Finding::Alive(_) | Finding::Unreached => Err(StoreError::Unavailable(
+                "too few replicas responded for an object that was written with this key".to_owned(),
+            )),
+        }
+    }
+}
+
+/// The name of the key that these headers are encrypted with, if that key can be deleted.
+pub(crate) fn deletable_key(headers: &Headers) -> Option<String> {
+    let seal = Seal::read(headers).ok()??;
+    let name = seal.method.key_name().filter(|name| *name != DEFAULT_KEY)?;
+    Some(name.to_owned())
+}
+
+fn parse(text: &[u8]) -> Result<Intent, StoreError> {
+    serde_json::from_slice(text).map_err(|error| StoreError::Internal(format!("a write intent is corrupt: {error}")))
+}

@@ -1,0 +1,168 @@
+//! Changes of objects that webhooks are told of ([`trellis_cluster::events`]).
+
+pub(crate) mod webhooks;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trellis_cluster::events::{Change, Expected, Noted, Queue};
+use trellis_cluster::{ClusterError, Coordinator, Found, Target};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::encryption::EtagKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::events::{Event, Happened, Notifications, ObjectMetadata, cause};
+use trellis_spec::register::{Content, Fetch, OpId};
+use trellis_spec::row::{BucketId, Object, Row};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{RowId, VersionId};
+
+use crate::buckets::Buckets;
+use crate::common::cause::ChangeCause;
+use crate::common::index::BucketIndex;
+use crate::common::support::CoordinatorExt;
+use crate::object::attributes;
+use crate::versions::convert::client_id;
+
+/// By then a change whose coordinator is gone has happened, or never will.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+
+/// Records event notifications for changes to objects.
+pub(crate) struct Notifier {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    pub(crate) etags: Arc<EtagKey>,
+    /// `None` if the store sends no notifications.
+    pub queue: Option<Arc<Queue>>,
+}
+
+impl Notifier {
+    /// Durably records a change that is about to be proposed, if a notification rule of the bucket matches it.
+    pub async fn record(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        op: OpId,
+        content: &Content<Row>,
+        change: ChangeCause,
+    ) -> Result<Noted, StoreError> {
+        let object = content.live().and_then(Row::object);
+        self.record_change(bucket, (key, None), op, object, change).await
+    }
+
+    /// The same for a change to an existing version. `object` is what the version holds afterwards.
+    pub(crate) async fn record_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: VersionId,
+        op: OpId,
+        object: Option<Object>,
+        change: ChangeCause,
+    ) -> Result<Noted, StoreError> {
+        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change)
+            .await
+    }
+
+    pub(crate) async fn record_change(
+        &self,
+        bucket: &BucketInfo,
+        (key, version): (&ObjectKey, Option<VersionId>),
+        op: OpId,
+        object: Option<&Object>,
+        change: ChangeCause,
+    ) -> Result<Noted, StoreError> {
+        let events = self.queue.as_ref().filter(|events| !events.is_idle());
+        let (Some(events), Some(happened)) = (events, change.event_type()) else {
+            return Ok(Noted::nobody());
+        };
+        let settings = self.buckets.settings_at_hand(bucket).await?;
+        let Some(wanted) = settings.get(Setting::Notification) else {
+            return Ok(Noted::nobody());
+        };
+        let told = Notifications::parse(wanted).targets(happened, key.as_str());
+        if told.is_empty() {
+            return Ok(Noted::nobody());
+        }
+        let event = Event {
+            happened,
+            time_ms: self.coordinator.now_ms(),
+            bucket: bucket.name.to_string(),
+            owner: bucket.owner.0.clone(),
+            key: key.as_str().to_owned(),
+            size: object.map(|object| object.size),
+            etag: object.map(|object| self.etags.decrypt(&object.etag).as_str().to_owned()),
+            sequencer: String::new(),
+            cause: cause().unwrap_or_default(),
+        };
+        let change = Change {
+            bucket: bucket.id.0,
+            op: op.0,
+            event,
+            metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
+            version: version.map(client_id),
+        };
+        let noted = events.expect(change, told).await;
+        noted.map_err(|error| StoreError::Unavailable(format!("failed to record the event notification: {error}")))
+    }
+
+    /// Finds out, until the node stops, what became of changes of which nobody knows it: those under way when the node
+    /// stopped, and those that too few replicas answered to.
+    #[boxed]
+    pub async fn settle_events(self: Arc<Self>) {
+        let Some(events) = self.queue.clone().filter(|events| !events.is_idle()) else {
+            return;
+        };
+        loop {
+            self.coordinator.env.clock.sleep(SETTLED_AFTER).await;
+            for (number, expected) in events.take_unsettled() {
+                let began_ms = expected.change.event.time_ms;
+                let is_due = self.coordinator.now_ms().saturating_sub(began_ms) >= SETTLED_AFTER.as_millis() as u64;
+                match is_due {
+                    true => self.settle_event(&events, number, expected).await,
+                    false => events.leave_unsettled(number, expected),
+                }
+            }
+        }
+    }
+
+    async fn settle_event(&self, events: &Queue, number: u64, mut expected: Expected) {
+        let Change { bucket, op, event, .. } = &expected.change;
+        if expected.change.version.is_some() || matches!(event.happened, Happened::Annotated | Happened::Unannotated) {
+            // The object's row does not tell: once too often rather than never.
+            let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+            return events.settle(number, expected, Some(began));
+        }
+        let Ok(found) = self
+            .read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key)
+            .await
+        else {
+            return events.leave_unsettled(number, expected);
+        };
+        let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+        let made = match found.accepted {
+            Some(held) if held.op.0 == *op => {
+                let version = held.content.live().and_then(Row::version);
+                expected.change.version = version.map(|version| client_id(version.id));
+                Some(held.ballot)
+            }
+            // It may have been made before this one, so it is told of: once too often rather than never.
+            Some(held) if held.ballot > began => Some(began),
+            Some(_) | None => None,
+        };
+        events.settle(number, expected, made);
+    }
+
+    /// Reads the row that records the last write to a key.
+    async fn read_current(&self, index: BucketIndex, key: &str) -> Result<Found, ClusterError> {
+        let object = self.coordinator.read(&index.object_named(key), Fetch::Head).await?;
+        if !object.gate.is_versioned() {
+            return Ok(object);
+        }
+        let current = Target::of(index.versioned_named(key).row(RowId::Current));
+        let current = self.coordinator.read(&current, Fetch::Head).await?;
+        Ok(if current.accepted.is_some() { current } else { object })
+    }
+}

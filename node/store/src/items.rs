@@ -1,0 +1,386 @@
+//! The [`ItemStore`] of a cluster: K2V requests in terms of quorum operations on items.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::sync::{Mutex, MutexGuard};
+use trellis_cluster::item_keys::{ItemRange, item_key, name_after, names_in, partition_prefix};
+use trellis_cluster::{ClusterError, Coordinator, ItemClient, ItemError, ItemPage};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::quota::Held;
+use trellis_s3api::store::items::{
+    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+};
+use trellis_spec::causal::{
+    Counts, Dot, ITEM_BYTES_MAX, ITEM_VALUES_MAX, MARKER_CHARS_MAX, Marker, Siblings, Token, Value,
+};
+use trellis_spec::row::{Blob, RowKey};
+
+use crate::buckets::Buckets;
+use crate::buckets::gate::BehindGate;
+use crate::buckets::quota::{Admitted, Quotas};
+use crate::common::ids::bucket_id;
+use crate::{ClusterStore, read_failed, write_failed};
+
+/// The number of writes of one batch that are in flight at a time.
+const CONCURRENT_WRITES: usize = 1_000;
+/// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
+const GATED_ATTEMPTS: usize = 3;
+const NEARLY_FULL_LOCKS: usize = 16;
+
+/// The K2V items of all buckets.
+pub(crate) struct Items {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    pub(crate) quotas: Arc<Quotas>,
+    /// The locks for writes to buckets that have almost reached their quota.
+    pub(crate) nearly_full: [Mutex<()>; NEARLY_FULL_LOCKS],
+}
+
+/// Space within a quota, and the lock of a bucket that is nearly full.
+type Reservation<'a> = (Admitted, Option<MutexGuard<'a, ()>>);
+
+/// An [`ItemWrite`] that has been validated.
+struct Write {
+    key: RowKey,
+    token: Token,
+    bytes: Option<Blob>,
+}
+
+impl Items {
+    #[boxed]
+    async fn write_all(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
+        let parse = |write: ItemWrite| {
+            Ok(Write {
+                key: key_of(bucket, &write.key),
+                token: write.token.as_deref().map(parse_token).transpose()?.unwrap_or_default(),
+                bytes: write.value.as_deref().map(Blob::from),
+            })
+        };
+        let writes: Vec<Write> = writes.into_iter().map(parse).collect::<Result<_, StoreError>>()?;
+        if writes.is_empty() {
+            return Ok(());
+        }
+        self.buckets.allow_items(bucket).await?;
+        let client = &self.client();
+        let _admitted = match self.quotas.applies_to(bucket).await? {
+            true => Some(self.admit(bucket, &writes).await?),
+            false => None,
+        };
+        let writes = stream::iter(writes).map(|write| self.write(client, bucket, write));
+        writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
+        // A forced layout may have rolled back the mark meanwhile.
+        self.buckets.allow_items(bucket).await?;
+        // Closed gates accept tombstones.
+        self.buckets.check_gate(bucket, client.gate()).await
+    }
+
+    async fn write(&self, client: &ItemClient<'_>, bucket: &BucketInfo, write: Write) -> Result<(), StoreError> {
+        let value = client.new_value(&write.key, &write.token, write.bytes);
+        for _ in 0..GATED_ATTEMPTS {
+            match client.write(&write.key, value.clone()).await {
+                Ok(()) => return Ok(()),
+                Err(ItemError::Cluster(ClusterError::Gated)) => {
+                    if let BehindGate::Gone = Box::pin(self.buckets.look_behind_gate(bucket)).await? {
+                        return Err(self.buckets.kept_out(bucket).await);
+                    }
+                }
+                Err(ItemError::Cluster(error)) => return Err(write_failed(error)),
+                Err(error) => return Err(Box::pin(self.explain(bucket, error)).await),
+            }
+        }
+        Err(StoreError::OutcomeUnknown)
+    }
+
+    /// Reserves space for the inserts of a batch until the result is dropped.
+    #[boxed]
+    async fn admit<'a>(&'a self, bucket: &BucketInfo, writes: &[Write]) -> Result<Reservation<'a>, StoreError> {
+        let lengths = writes
+            .iter()
+            .filter_map(|write| Some(write.bytes.as_ref()?.len() as u64));
+        let most = Held {
+            objects: lengths.clone().count() as u64,
+            bytes: lengths.sum(),
+        };
+        if most.objects == 0 {
+            return Ok((Admitted::default(), None));
+        }
+        match self.quotas.admit_items(bucket, most).await {
+            Err(StoreError::QuotaExceeded(_)) => {}
+            admitted => return Ok((admitted?, None)),
+        }
+        // The batch fits only if it replaces values. Such batches take turns, or several could count on the same values.
+        let turn = self.nearly_full[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
+            .lock()
+            .await;
+        let growth = self.growth(bucket, writes, most.bytes).await?;
+        Ok((self.quotas.admit_items(bucket, growth).await?, Some(turn)))
+    }
+
+    /// How much inserts of this total length add to the bucket's usage. Deletes are not credited, because they could fail.
+    async fn growth(&self, bucket: &BucketInfo, writes: &[Write], bytes: u64) -> Result<Held, StoreError> {
+        let mut replaced: BTreeMap<&RowKey, BTreeSet<&Dot>> = BTreeMap::new();
+        for write in writes.iter().filter(|write| write.bytes.is_some()) {
+            replaced.entry(&write.key).or_default().extend(write.token.dots());
+        }
+        let client = &self.client();
+        let effect = async |(key, dots): (&RowKey, BTreeSet<&Dot>)| match client.read(key).await {
+            Ok(siblings) => {
+                let replaced = siblings.values().iter().filter(|value| dots.contains(&value.dot));
+                // Equal values count once, so they free their space only when all of them are replaced.
+                let is_freed = |value: &&Value<Blob>| {
+                    let mut equal = siblings.values().iter().filter(|other| other.bytes == value.bytes);
+                    equal.all(|other| dots.contains(&other.dot) && other.dot >= value.dot)
+                };
+                let freed: u64 = replaced.filter(is_freed).filter_map(|value| value.entry.length).sum();
+                Ok((1 - siblings.counts().entries, freed))
+            }
+            // The write is the only way to repair such an item.
+            Err(ItemError::Unreadable(..)) => Ok((0, ITEM_BYTES_MAX as u64)),
+            Err(error) => Err(error),
+        };
+        let reads: Vec<_> = replaced.into_iter().map(effect).collect();
+        let effects = stream::iter(reads)
+            .buffer_unordered(CONCURRENT_WRITES)
+            .try_collect::<Vec<(u64, u64)>>();
+        let effects = self.checked(bucket, client, effects.await).await?;
+        Ok(Held {
+            objects: effects.iter().map(|(new_items, _)| new_items).sum(),
+            bytes: bytes.saturating_sub(effects.iter().map(|(_, freed)| freed).sum()),
+        })
+    }
+
+    #[boxed]
+    async fn read(&self, bucket: &BucketInfo, key: &ItemKey) -> Result<Option<Item>, StoreError> {
+        if !self.buckets.may_have_items(bucket).await? {
+            return Ok(None);
+        }
+        let client = self.client();
+        let siblings = self
+            .checked(bucket, &client, client.read(&key_of(bucket, key)).await)
+            .await?;
+        Ok((!siblings.values().is_empty()).then(|| item_of(&siblings)))
+    }
+
+    #[boxed]
+    async fn read_range(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        limit: usize,
+    ) -> Result<RangePage<Item>, StoreError> {
+        let (client, mut page) = (self.client(), ItemPage::default());
+        if self.buckets.may_have_items(bucket).await? {
+            page = self
+                .checked(bucket, &client, client.read_page(&range, limit).await)
+                .await?;
+        }
+        Ok(page_of(page, &range, item_of))
+    }
+
+    #[boxed]
+    async fn read_index(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        limit: usize,
+    ) -> Result<RangePage<PartitionCounts>, StoreError> {
+        let (client, mut page) = (self.client(), ItemPage::default());
+        if self.buckets.may_have_items(bucket).await? {
+            page = self
+                .checked(bucket, &client, client.read_index(&range, limit).await)
+                .await?;
+        }
+        Ok(page_of(page, &range, |counts: &Counts| PartitionCounts {
+            entries: counts.entries,
+            conflicts: counts.conflicts,
+            values: counts.values,
+            bytes: counts.bytes,
+        }))
+    }
+
+    #[boxed]
+    async fn poll(
+        &self,
+        bucket: &BucketInfo,
+        key: RowKey,
+        token: &str,
+        timeout: Duration,
+    ) -> Result<PolledItem, StoreError> {
+        let (client, token) = (self.client(), parse_token(token)?);
+        let polled = client.poll(&key, token, timeout).await;
+        Ok(match self.checked(bucket, &client, polled).await? {
+            None => PolledItem::Unchanged,
+            Some(siblings) if siblings.values().is_empty() => PolledItem::Purged,
+            Some(siblings) => PolledItem::Changed(item_of(&siblings)),
+        })
+    }
+
+    #[boxed]
+    async fn poll_range(
+        &self,
+        bucket: &BucketInfo,
+        range: ItemRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Option<RangeChanges>, StoreError> {
+        let invalid = |error| StoreError::InvalidRequest(format!("the seen marker is not valid: {error}"));
+        let (client, marker) = (self.client(), marker.map(Marker::decode).transpose().map_err(invalid)?);
+        let polled = client.poll_range(&range, marker, timeout).await;
+        let Some((items, marker)) = self.checked(bucket, &client, polled).await? else {
+            return Ok(None);
+        };
+        let marker = marker.encode();
+        if marker.len() > MARKER_CHARS_MAX {
+            let reason = "a replica is still copying this partition key; retry later";
+            return Err(StoreError::Unavailable(reason.to_owned()));
+        }
+        let items = items.iter().map(|(key, siblings)| (names_in(key).1, item_of(siblings)));
+        let items = items.collect();
+        Ok(Some(RangeChanges { items, marker }))
+    }
+
+    fn client(&self) -> ItemClient<'_> {
+        self.coordinator.note_operation();
+        ItemClient::new(&self.coordinator)
+    }
+
+    /// Converts the result of a read, which counts only if the bucket has not been deleted.
+    async fn checked<T>(
+        &self,
+        bucket: &BucketInfo,
+        client: &ItemClient<'_>,
+        result: Result<T, ItemError>,
+    ) -> Result<T, StoreError> {
+        match result {
+            Ok(found) => self.buckets.check_gate(bucket, client.gate()).await.map(|()| found),
+            Err(error) => Err(Box::pin(self.explain(bucket, error)).await),
+        }
+    }
+
+    async fn explain(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
+        match error {
+            ItemError::Cluster(ClusterError::Gated) => self.buckets.kept_out(bucket).await,
+            ItemError::Cluster(error) => {
+                (self.buckets.require_item_support(bucket).await.err()).unwrap_or(read_failed(error))
+            }
+            ItemError::ItemFull { is_rejected_by_all } => {
+                let reason = format!(
+                    "the item would have more than {ITEM_VALUES_MAX} concurrent values, or more than {} MiB in them; read it, \
+                     and write with the causality token to replace them",
+                    ITEM_BYTES_MAX >> 20
+                );
+                match is_rejected_by_all {
+                    true => StoreError::InvalidRequest(reason),
+                    false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
+                }
+            }
+            ItemError::TooManyChanges => StoreError::InvalidRequest(
+                "the changes of this range exceed 64 MiB; poll several smaller ranges instead".to_owned(),
+            ),
+            ItemError::Unreadable(key, token) => StoreError::Unavailable(format!(
+                "a value of the item with sort key {:?} is corrupt on every replica; overwrite or delete the item with the \
+                 causality token {}",
+                names_in(&key).1,
+                token.encode()
+            )),
+        }
+    }
+}
+
+fn key_of(bucket: &BucketInfo, key: &ItemKey) -> RowKey {
+    item_key(bucket_id(bucket), &key.partition, &key.sort)
+}
+
+fn range_of(bucket: &BucketInfo, partition: &str, range: &KeyRange) -> ItemRange {
+    ItemRange::new(partition_prefix(bucket_id(bucket), partition), range)
+}
+
+fn parse_token(text: &str) -> Result<Token, StoreError> {
+    Token::decode(text)
+        .map_err(|error| StoreError::InvalidRequest(format!("the causality token is not valid: {error}")))
+}
+
+fn item_of(siblings: &Siblings<Blob>) -> Item {
+    let values = match siblings.values() {
+        [only] => vec![only.bytes.clone().map(Bytes::from_owner)],
+        _ => siblings
+            .distinct()
+            .into_iter()
+            .map(|value| value.map(Bytes::copy_from_slice))
+            .collect(),
+    };
+    Item {
+        token: siblings.token::<NodeRules>().encode(),
+        values,
+    }
+}
+
+fn page_of<T, U>(page: ItemPage<T>, range: &ItemRange, convert: fn(&T) -> U) -> RangePage<U> {
+    let name = |key: &[u8]| name_after(range.parent.len(), key);
+    RangePage {
+        entries: (page.entries.iter().map(|(key, entry)| (name(key), convert(entry)))).collect(),
+        next: page.next.as_deref().map(name),
+    }
+}
+
+impl ItemStore for ClusterStore {
+    async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
+        self.items.write_all(bucket, writes).await
+    }
+
+    async fn read_item(&self, bucket: &BucketInfo, key: &ItemKey) -> Result<Option<Item>, StoreError> {
+        self.items.read(bucket, key).await
+    }
+
+    async fn read_items(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<RangePage<Item>, StoreError> {
+        self.items
+            .read_range(bucket, range_of(bucket, partition, range), limit.max(1))
+            .await
+    }
+
+    async fn read_index(
+        &self,
+        bucket: &BucketInfo,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<RangePage<PartitionCounts>, StoreError> {
+        let range = ItemRange::new(bucket_id(bucket).0.to_vec(), range);
+        self.items.read_index(bucket, range, limit.max(1)).await
+    }
+
+    async fn poll_item(
+        &self,
+        bucket: &BucketInfo,
+        key: &ItemKey,
+        token: &str,
+        timeout: Duration,
+    ) -> Result<PolledItem, StoreError> {
+        self.items.poll(bucket, key_of(bucket, key), token, timeout).await
+    }
+
+    async fn poll_range(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Option<RangeChanges>, StoreError> {
+        self.items
+            .poll_range(bucket, range_of(bucket, partition, range), marker, timeout)
+            .await
+    }
+}

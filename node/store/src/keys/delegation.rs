@@ -1,0 +1,213 @@
+//! Access keys that were created for one bucket.
+//!
+//! A key that a bucket owner creates is a *child* of the owner's key. A child never has more than its parent: it works only
+//! in that bucket, only while the parent exists and owns the bucket, and it shares the parent's expiry and rate limit. Nothing
+//! is copied into the child's row. The parent is read whenever the child is, so a change to the parent needs no second write.
+//!
+//! The name of a key that was not created by an operator is in the namespace of its bucket. Otherwise the creator could take a
+//! name that an operator later grants permissions to.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_s3api::bucket::{AccessKey, BucketId, BucketInfo, Delegation};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{self as rows, Address};
+
+use super::row::KeyRow;
+use super::{AccessKeys, KeyError, KeySummary, summary};
+use crate::buckets::control::read_control;
+
+/// Who created an access key, and for which bucket. Empty for keys of earlier versions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Provenance {
+    /// The ID of an access key, or `token NAME`.
+    pub created_by: Option<String>,
+    pub bucket: Option<HomeBucket>,
+    /// Whether the key's name is in the namespace of the bucket.
+    pub is_namespaced: bool,
+    pub parent: Option<String>,
+}
+
+/// The bucket that a key was created for. A bucket that is later created under the same name has another ID.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HomeBucket {
+    pub(super) id: [u8; 16],
+    pub(super) name: String,
+}
+
+impl Provenance {
+    /// The bucket whose namespace the key's name is in, unless the name is global.
+    pub(super) fn namespace(&self) -> Option<&HomeBucket> {
+        self.bucket.as_ref().filter(|_| self.is_namespaced)
+    }
+
+    /// An independent key with a name in the global namespace.
+    pub fn global(created_by: Option<String>, bucket: Option<&BucketInfo>) -> Self {
+        let home = |bucket: &BucketInfo| HomeBucket {
+            id: bucket.id.0,
+            name: bucket.name.to_string(),
+        };
+        Provenance {
+            created_by,
+            bucket: bucket.map(home),
+            ..Provenance::default()
+        }
+    }
+
+    /// An independent key with a name in the namespace of `bucket`.
+    pub fn namespaced(created_by: Option<String>, bucket: &BucketInfo) -> Self {
+        Provenance {
+            is_namespaced: true,
+            ..Provenance::global(created_by, Some(bucket))
+        }
+    }
+
+    /// A child of the key `parent`, which owns `bucket`.
+    pub fn child(parent: &str, bucket: &BucketInfo) -> Self {
+        Provenance {
+            parent: Some(parent.to_owned()),
+            ..Provenance::namespaced(Some(parent.to_owned()), bucket)
+        }
+    }
+}
+
+impl KeySummary {
+    /// Whether the key has this name in the global namespace.
+    pub fn has_global_name(&self, name: &str) -> bool {
+        self.qualified_name.is_none() && self.name == name
+    }
+
+    /// Whether the key was created for the bucket with this hexadecimal ID.
+    pub fn is_for_bucket(&self, bucket_id: &str) -> bool {
+        self.bucket_id.as_deref() == Some(bucket_id)
+    }
+
+    /// Whether the key has this name in the namespace of the bucket with this hexadecimal ID.
+    pub fn has_name_in(&self, bucket_id: &str, name: &str) -> bool {
+        self.qualified_name.is_some() && self.is_for_bucket(bucket_id) && self.name == name
+    }
+
+    /// Fails if this is a child key, which cannot own a bucket or use a second one.
+    pub fn require_independent(&self) -> Result<(), KeyError> {
+        let Some(parent) = self.parent.clone() else {
+            return Ok(());
+        };
+        let id = self.id.clone();
+        Err(KeyError::HasParent { id, parent })
+    }
+}
+
+impl KeyRow {
+    /// The parent and the bucket of a child key.
+    pub(super) fn delegation(&self) -> Option<Delegation> {
+        Some(Delegation {
+            parent: AccessKey(self.provenance.parent.clone()?),
+            bucket: BucketId(self.provenance.bucket.as_ref()?.id),
+        })
+    }
+
+    /// This child key with the limits of its parent, or `None` if it is suspended. `owner` is the current owner of its bucket.
+    fn inheriting(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
+        let parent = parent.filter(|parent| owner == Some(&parent.key.id) && parent.delegation().is_none())?;
+        self.ends_ms = self.ends_ms.into_iter().chain(parent.ends_ms).min();
+        self.rate = parent.rate;
+        Some(self)
+    }
+}
+
+impl AccessKeys {
+    /// A key with the limits that it inherits, or `None` if it does not exist or is suspended. It may have expired.
+    pub(super) async fn effective_key(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
+        let row = self.key_row(id).await?;
+        let Some(row) = row.filter(|row| !row.has_unreadable_provenance()) else {
+            return Ok(None);
+        };
+        let Some(delegation) = row.delegation() else {
+            return Ok(Some(row));
+        };
+        let (parent, bucket) = tokio::try_join!(
+            self.key_row(delegation.parent.as_str()),
+            self.buckets.bucket_by_id(rows::BucketId(delegation.bucket.0))
+        )?;
+        let owner = bucket.as_ref().map(|bucket| bucket.owner.as_str());
+        Ok(row.inheriting(parent.as_ref(), owner))
+    }
+
+    async fn key_row(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
+        let found = read_control(&self.coordinator, Address::access_key(id), Fetch::Head).await?;
+        Ok(found.live().and_then(KeyRow::read))
+    }
+
+    /// The parent and the bucket of a child key, from the cache.
+    #[boxed]
+    pub(crate) async fn find_delegation(&self, key: &AccessKey) -> Result<Option<Delegation>, StoreError> {
+        // The key was revoked after the request was authenticated. `None` would lift its restrictions; a retry is rejected.
+        let known = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
+        Ok(known.delegation)
+    }
+
+    /// The name of a key in the policy of `bucket`, from the cache. A name in the namespace of another bucket does not count.
+    #[boxed]
+    pub(crate) async fn find_name(&self, key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError> {
+        // As above, `None` could lift a restriction: a Deny that matches the name.
+        let known = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
+        let is_visible = !known.name.is_empty() && known.namespace.is_none_or(|namespace| namespace == bucket.id);
+        Ok(is_visible.then(|| known.name.to_string()))
+    }
+
+    /// All access keys with the limits that apply to them, including those that children inherit.
+    pub async fn list_effective_keys(&self) -> Result<Vec<KeySummary>, StoreError> {
+        let rows = self.key_rows().await?;
+        let buckets = match rows.iter().any(|row| row.delegation().is_some()) {
+            true => self.buckets.all_buckets().await?,
+            false => Vec::new(),
+        };
+        let owners: BTreeMap<BucketId, &str> = buckets
+            .iter()
+            .map(|bucket| (bucket.id, bucket.owner.as_str()))
+            .collect();
+        let by_id: BTreeMap<&str, &KeyRow> = rows.iter().map(|row| (row.key.id.as_str(), row)).collect();
+        let effective = |row: &KeyRow| match row.delegation() {
+            None => (!row.has_unreadable_provenance()).then(|| row.clone()),
+            Some(Delegation { parent, bucket }) => {
+                let (parent, owner) = (by_id.get(parent.as_str()), owners.get(&bucket));
+                row.clone().inheriting(parent.copied(), owner.copied())
+            }
+        };
+        let describe = |row: &KeyRow| match effective(row) {
+            Some(effective) => summary(effective),
+            None => KeySummary {
+                suspended: true,
+                ..summary(row.clone())
+            },
+        };
+        Ok(rows.iter().map(describe).collect())
+    }
+
+    /// The keys with this name in the namespace of `bucket` or, if there are none, in the global namespace.
+    #[boxed]
+    pub(crate) async fn find_named(
+        &self,
+        bucket: Option<&BucketInfo>,
+        name: &str,
+    ) -> Result<Vec<AccessKey>, StoreError> {
+        let bucket_id = bucket.map(|bucket| hex(&bucket.id.0)).unwrap_or_default();
+        let mut keys: Vec<KeySummary> = self.key_rows().await?.into_iter().map(summary).collect();
+        match keys.iter().any(|key| key.has_name_in(&bucket_id, name)) {
+            true => keys.retain(|key| key.has_name_in(&bucket_id, name)),
+            false => keys.retain(|key| key.has_global_name(name)),
+        }
+        Ok(keys.into_iter().map(|key| AccessKey(key.id)).collect())
+    }
+
+    /// Makes a key independent of its parent, and moves its name to the global namespace.
+    pub async fn detach_key(&self, id: &str) -> Result<KeySummary, KeyError> {
+        let change = |row: &mut KeyRow| (row.provenance.parent, row.provenance.is_namespaced) = (None, false);
+        self.change_key(id, change, KeyError::Store).await
+    }
+}

@@ -1,0 +1,56 @@
+//! Access keys whose ID and secret are chosen by the operator.
+
+use trellis_cluster::{Swapped, Target};
+use trellis_s3api::bucket::{AccessKey, Secret};
+use trellis_s3api::error::StoreError;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Guard, Swap};
+
+use super::{AccessKeys, Imported, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
+use crate::common::support::CoordinatorExt;
+use crate::{read_failed, write_failed};
+
+impl AccessKeys {
+    /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
+    pub async fn import_key(&self, name: &str, new: &NewKey) -> Result<Imported, KeyError> {
+        if self.is_key_id_used(&new.id).await? {
+            return Ok(Imported::Known);
+        }
+        let target = Target::of(Address::access_key(new.id.as_str()));
+        let swap = Swap {
+            guard: Guard::Absent,
+            content: self.key_content(name, new, KeyRights::default(), Provenance::default()),
+        };
+        let swapped = self
+            .coordinator
+            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await;
+        match swapped.map_err(write_failed)? {
+            Swapped::Written(_) => Ok(Imported::Created),
+            Swapped::Refused(_) => Ok(Imported::Known),
+        }
+    }
+
+    /// Whether an access key with this ID exists or was deleted.
+    pub async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
+        let target = Target::of(Address::access_key(id.as_str()));
+        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        Ok(found.accepted.is_some())
+    }
+
+    /// Whether the key has this secret, even if it has expired. `None` if the key does not exist.
+    pub async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
+        let target = Target::of(Address::access_key(key.id.as_str()));
+        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
+        let row = found.live().and_then(KeyRow::read);
+        Ok(row.map(|row| secret(row).as_ref() == Some(&key.secret.0)))
+    }
+
+    /// Replaces the secret of an access key with the given one.
+    pub async fn import_secret(&self, id: &str, secret: &Secret) -> Result<KeySummary, KeyError> {
+        let random = &*self.coordinator.env.random;
+        let replace = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
+        self.change_key(id, replace, KeyError::Store).await
+    }
+}

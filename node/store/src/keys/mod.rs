@@ -1,0 +1,459 @@
+//! Access keys. Their secrets are encrypted at rest under a key that is derived from the cluster secret.
+
+mod delegation;
+mod import;
+mod local;
+pub mod row;
+pub mod wrapping;
+
+use std::sync::Arc;
+
+use trellis_cluster::{ClusterError, Coordinator, SINCE_EXTENDED_ROWS, Swapped, Target};
+use trellis_env::boxed;
+use trellis_s3api::bucket::{AccessKey, BucketCreation, BucketId, Credential, Rate, Secret};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::register::{Accepted, Content, Fetch};
+use trellis_spec::row as rows;
+use trellis_spec::row::{Address, Guard, Row, Swap};
+
+use crate::buckets::Buckets;
+use crate::common::cache::Remembered;
+use crate::common::credentials::{CredentialCache, KnownKey};
+use crate::common::support::{CoordinatorExt, require_format, system_table};
+use crate::{read_failed, write_failed};
+pub use delegation::Provenance;
+use row::KeyRow;
+pub use wrapping::SecretWrapping;
+
+/// An access key that was just created: the only moment at which its secret is shown.
+#[derive(Debug, Clone)]
+pub struct NewKey {
+    /// The public half.
+    pub id: AccessKey,
+    /// The secret half.
+    pub secret: Secret,
+}
+
+/// What an access key may do beyond its buckets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyRights {
+    /// Create buckets.
+    pub creates_buckets: bool,
+    /// Everything that the admin API offers.
+    pub operator: bool,
+}
+
+impl Default for KeyRights {
+    fn default() -> Self {
+        KeyRights {
+            creates_buckets: true,
+            operator: false,
+        }
+    }
+}
+
+/// The result of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Imported {
+    /// The key was created.
+    Created,
+    /// There is, or was, a key of that name; nothing was changed.
+    Known,
+}
+
+/// An access key, without its secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Key"))]
+pub struct KeySummary {
+    /// The access key ID.
+    pub id: String,
+    /// The name of the access key.
+    pub name: String,
+    /// The creation time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// Whether the key may create buckets.
+    pub creates_buckets: bool,
+    /// Whether the key has full access to the admin API.
+    #[serde(default)]
+    pub operator: bool,
+    /// The expiry time, in milliseconds since the Unix epoch. Omitted if the key never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_ms: Option<u64>,
+    /// The rate limits of the key on each node.
+    #[serde(default, skip_serializing_if = "Rate::is_unset")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Rate"))]
+    pub rate: Rate,
+    /// The ID of the access key that created this key, or `token NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
+    /// The name of the bucket that the key was created for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The ID of that bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_id: Option<String>,
+    /// `BUCKET/NAME`, if the name is in the namespace of the bucket instead of the global one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub qualified_name: Option<String>,
+    /// The ID of the bucket owner that created this key and whose limits apply to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// Whether the key is rejected because its parent was deleted or no longer owns the bucket.
+    #[serde(default)]
+    pub suspended: bool,
+}
+
+/// Why an access key could not be created, renewed or deleted.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    /// There is no such key.
+    #[error("there is no access key {0}")]
+    NoSuchKey(String),
+    /// It owns buckets.
+    #[error("the access key owns buckets ({0}); delete them or transfer them to another key first")]
+    OwnsBuckets(String),
+    /// The change would give a child key more than its parent has. Nothing was changed.
+    #[error(
+        "the access key {id} was created by the bucket owner {parent}: it is limited to that bucket and shares the owner's \
+         rate limit; run `trellis key detach {id}` to make it independent first"
+    )]
+    HasParent {
+        /// The key.
+        id: String,
+        /// Its parent.
+        parent: String,
+    },
+    /// Another change came first, or one before whose outcome was unknown: of two renewals, its secret is there now. Nothing
+    /// else was changed.
+    #[error("the access key {0} was modified concurrently, so nothing was changed; retry the command")]
+    RenewedMeanwhile(String),
+    /// The old secret may work, or one that nobody was shown: the caller renews it once more.
+    #[error(
+        "{why}; the old secret of the access key {id} may no longer work; run the command again to get a valid secret"
+    )]
+    RenewalUnknown {
+        /// The key.
+        id: String,
+        /// What happened.
+        why: StoreError,
+    },
+    /// The key may be there, with a secret that nobody was shown.
+    #[error(
+        "{why}; the access key {id} may have been created with an unknown secret: get a new secret with \
+         `trellis key rotate {id}`, or remove the key with `trellis key delete {id}`"
+    )]
+    CreationUnknown {
+        /// The key.
+        id: String,
+        /// What happened.
+        why: StoreError,
+    },
+    /// The cluster could not do it.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Access keys: their secrets, permissions and limits.
+#[derive(Clone)]
+pub(crate) struct AccessKeys {
+    pub coordinator: Arc<Coordinator>,
+    pub wrapping: Arc<SecretWrapping>,
+    pub credentials: Arc<CredentialCache>,
+    pub buckets: Arc<Buckets>,
+}
+
+impl AccessKeys {
+    /// The key pair, remembered for a while.
+    #[boxed]
+    pub(crate) async fn find_credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
+        let known = self.cached_key(key).await?;
+        let in_use = known.filter(|known| known.ends_ms.is_none_or(|ends_ms| self.coordinator.now_ms() < ends_ms));
+        Ok(in_use.map(|known| known.credential))
+    }
+
+    async fn cached_key(&self, key: &AccessKey) -> Result<Option<KnownKey>, StoreError> {
+        match self.credentials.get(key) {
+            Remembered::Fresh(known) => Ok(Some(known)),
+            Remembered::Aging(known) => {
+                let (this, key) = (self.clone(), key.clone());
+                self.coordinator
+                    .spawn_refresh("key-renewal", async move { this.look_key_up(&key).await.map(drop) });
+                Ok(Some(known))
+            }
+            Remembered::Nothing => Box::pin(self.look_key_up(key)).await,
+        }
+    }
+
+    async fn look_key_up(&self, key: &AccessKey) -> Result<Option<KnownKey>, StoreError> {
+        let since = self.credentials.now();
+        let Some(effective) = self.effective_key(key.as_str()).await? else {
+            self.credentials.remove(key);
+            return Ok(None);
+        };
+        let (delegation, ends_ms, rate) = (effective.delegation(), effective.ends_ms, effective.rate);
+        let namespace = effective.provenance.namespace().map(|bucket| BucketId(bucket.id));
+        let row = effective.key;
+        let Some(secret) = self.wrapping.unwrap(&row.id, &row.wrapped_secret) else {
+            return Err(StoreError::Internal(format!(
+                "the secret of access key {} cannot be decrypted",
+                row.id
+            )));
+        };
+        let bucket_creation = match row.rights {
+            rows::KeyRights::CreateBuckets => BucketCreation::Allowed,
+            rows::KeyRights::None => BucketCreation::Denied,
+        };
+        let credential = Credential {
+            secret: Secret(secret),
+            bucket_creation,
+            rate,
+        };
+        let known = KnownKey {
+            credential,
+            ends_ms,
+            delegation,
+            name: row.name.into(),
+            namespace,
+        };
+        self.credentials.insert(key.clone(), known.clone(), since);
+        Ok(Some(known))
+    }
+
+    /// Creates an access key, which may create buckets or not.
+    pub async fn create_key(&self, name: &str, creates_buckets: bool) -> Result<NewKey, KeyError> {
+        let operator = false;
+        self.create_key_with(
+            name,
+            KeyRights {
+                creates_buckets,
+                operator,
+            },
+        )
+        .await
+    }
+
+    /// Creates an access key with these rights.
+    pub(crate) async fn create_key_with(&self, name: &str, rights: KeyRights) -> Result<NewKey, KeyError> {
+        self.create_key_from(name, rights, Provenance::default()).await
+    }
+
+    /// Creates an access key and records who created it.
+    pub async fn create_key_from(
+        &self,
+        name: &str,
+        rights: KeyRights,
+        provenance: Provenance,
+    ) -> Result<NewKey, KeyError> {
+        if rights.operator || provenance != Provenance::default() {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let mut random = [0; 9];
+        self.coordinator.env.random.fill(&mut random);
+        let new = NewKey {
+            id: AccessKey(format!("TK{}", hex(&random).to_uppercase())),
+            secret: self.fresh_secret(),
+        };
+        let target = Target::of(Address::access_key(new.id.as_str()));
+        let content = self.key_content(name, &new, rights, provenance);
+        let written = self
+            .coordinator
+            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .await;
+        let id = new.id.0.clone();
+        written
+            .map(|_| new)
+            .map_err(|error| change_failed(error, |why| KeyError::CreationUnknown { id, why }))
+    }
+
+    fn fresh_secret(&self) -> Secret {
+        let mut random = [0; 20];
+        self.coordinator.env.random.fill(&mut random);
+        Secret(hex(&random))
+    }
+
+    fn key_content(&self, name: &str, new: &NewKey, rights: KeyRights, provenance: Provenance) -> Content<Row> {
+        let random = &*self.coordinator.env.random;
+        let key = rows::AccessKey {
+            id: new.id.as_str().to_owned(),
+            name: name.to_owned(),
+            created_ms: self.coordinator.now_ms(),
+            wrapped_secret: self.wrapping.wrap(random, new.id.as_str(), &new.secret.0),
+            rights: stored(rights.creates_buckets),
+        };
+        Content::Value(KeyRow::new(key, rights.operator, provenance).write())
+    }
+
+    /// All access keys, without the limits that children inherit from their parents.
+    pub async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
+        Ok(self.key_rows().await?.into_iter().map(summary).collect())
+    }
+
+    async fn key_rows(&self) -> Result<Vec<KeyRow>, StoreError> {
+        let rows = system_table(&self.coordinator, b"k").await?;
+        Ok(rows.iter().filter_map(|(_, row)| KeyRow::read(row)).collect())
+    }
+
+    /// Gives an access key a new secret, in place of the old one. Of several renewals at once, one does.
+    pub async fn renew_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
+        let secret = self.fresh_secret();
+        let random = &*self.coordinator.env.random;
+        let renew = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
+        let unknown = |why| KeyError::RenewalUnknown { id: id.to_owned(), why };
+        let renewed = self.change_key(id, renew, unknown).await?;
+        Ok((renewed, secret))
+    }
+
+    /// Says whether an access key may create buckets.
+    pub async fn let_create_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
+        let change = |row: &mut KeyRow| row.key.rights = stored(creates_buckets);
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    /// Says whether an access key is an operator's.
+    pub async fn let_operate(&self, id: &str, operates: bool) -> Result<KeySummary, KeyError> {
+        if operates {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let change = |row: &mut KeyRow| row.operates = operates;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    /// An access key as it is at this moment, if there is one and it has not ended.
+    pub async fn key_now(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+        let row = self.effective_key(key.as_str()).await?;
+        let in_use = row.filter(|row| row.ends_ms.is_none_or(|ends_ms| self.coordinator.now_ms() < ends_ms));
+        Ok(in_use.map(summary))
+    }
+
+    /// Has an access key end after so many seconds: from then on it is refused like one that does not exist.
+    pub async fn end_key(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
+        let ends_ms = after_s.map(|seconds| self.coordinator.now_ms().saturating_add(seconds.saturating_mul(1000)));
+        if ends_ms.is_some() {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let change = |row: &mut KeyRow| row.ends_ms = ends_ms;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    /// Says how much an access key may ask of a node in a second.
+    pub async fn limit_key(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
+        if !rate.is_unset() {
+            require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
+        }
+        let change = |row: &mut KeyRow| row.rate = rate;
+        self.change_key(id, change, KeyError::Store).await
+    }
+
+    async fn change_key(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut KeyRow),
+        unknown: impl FnOnce(StoreError) -> KeyError,
+    ) -> Result<KeySummary, KeyError> {
+        let target = Target::of(Address::access_key(id));
+        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let no_such_key = || KeyError::NoSuchKey(id.to_owned());
+        let op = found.accepted.as_ref().map(|accepted| accepted.op);
+        let row = found.into_live().as_ref().and_then(KeyRow::read);
+        let (op, mut row) = op.zip(row).ok_or_else(no_such_key)?;
+        change(&mut row);
+        if let Some(delegation) = row.delegation().filter(|_| row.exceeds_child()) {
+            let (id, parent) = (id.to_owned(), delegation.parent.0);
+            return Err(KeyError::HasParent { id, parent });
+        }
+        let swap = Swap {
+            guard: Guard::MadeBy(op),
+            content: Content::Value(row.clone().write()),
+        };
+        let swapped = self
+            .coordinator
+            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await;
+        // Also after a failure: what was known of it may be over.
+        self.credentials.evict_key(id);
+        match swapped.map_err(|error| change_failed(error, unknown))? {
+            Swapped::Written(_) => Ok(summary(row)),
+            Swapped::Refused(now) => Err(refused(id, now.as_ref())),
+        }
+    }
+
+    /// Deletes an access key that owns no bucket.
+    pub async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
+        let target = Target::of(Address::access_key(id));
+        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let no_such_key = || KeyError::NoSuchKey(id.to_owned());
+        found.live().ok_or_else(no_such_key)?;
+        let op = found.accepted.map(|accepted| accepted.op).ok_or_else(no_such_key)?;
+        let owned: Vec<String> = self
+            .buckets
+            .buckets_of(&AccessKey(id.to_owned()))
+            .await?
+            .into_iter()
+            .filter(|bucket| bucket.owner.as_str() == id)
+            .map(|bucket| bucket.name.to_string())
+            .collect();
+        if !owned.is_empty() {
+            return Err(KeyError::OwnsBuckets(owned.join(", ")));
+        }
+        let swap = Swap {
+            guard: Guard::MadeBy(op),
+            content: Content::Tombstone,
+        };
+        let swapped = self
+            .coordinator
+            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .await
+            .map_err(write_failed)?;
+        self.credentials.evict_key(id);
+        match swapped {
+            Swapped::Written(_) => Ok(()),
+            Swapped::Refused(now) => Err(refused(id, now.as_ref())),
+        }
+    }
+}
+
+/// Why a key is not changed that was another one a moment ago.
+fn refused(id: &str, now: Option<&Accepted<Row>>) -> KeyError {
+    match now.and_then(|now| now.content.live()) {
+        Some(_) => KeyError::RenewedMeanwhile(id.to_owned()),
+        None => KeyError::NoSuchKey(id.to_owned()),
+    }
+}
+
+/// Why a secret that was just made may not be the one that counts.
+fn change_failed(error: ClusterError, unknown: impl FnOnce(StoreError) -> KeyError) -> KeyError {
+    match error {
+        // Where too many disks are full, the others may have taken it.
+        ClusterError::Unknown | ClusterError::Full => unknown(write_failed(error)),
+        ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
+    }
+}
+
+fn stored(creates_buckets: bool) -> rows::KeyRights {
+    match creates_buckets {
+        true => rows::KeyRights::CreateBuckets,
+        false => rows::KeyRights::None,
+    }
+}
+
+fn summary(row: KeyRow) -> KeySummary {
+    let (key, provenance) = (row.key, row.provenance);
+    let bucket = provenance.bucket.as_ref();
+    let namespace = provenance.namespace();
+    KeySummary {
+        qualified_name: namespace.map(|bucket| format!("{}/{}", bucket.name, key.name)),
+        bucket: bucket.map(|bucket| bucket.name.clone()),
+        bucket_id: bucket.map(|bucket| hex(&bucket.id)),
+        created_by: provenance.created_by,
+        parent: provenance.parent,
+        suspended: false,
+        id: key.id,
+        name: key.name,
+        created_ms: key.created_ms,
+        creates_buckets: key.rights == rows::KeyRights::CreateBuckets,
+        operator: row.operates,
+        ends_ms: row.ends_ms,
+        rate: row.rate,
+    }
+}

@@ -1,0 +1,62 @@
+//! Encryption of access key secrets at rest, under a key derived from the cluster secret.
+
+use blake2::Blake2bMac;
+use blake2::digest::consts::U32;
+use blake2::digest::{KeyInit, Mac};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use trellis_env::Random;
+use trellis_s3api::encryption::SecretKey;
+use trellis_spec::row::Blob;
+
+/// What follows from the secret of a cluster: it encrypts and decrypts the secrets of access keys, and objects.
+pub struct SecretWrapping {
+    secrets: LessSafeKey,
+    objects: SecretKey,
+}
+
+impl SecretWrapping {
+    /// The wrapping of a cluster.
+    pub fn new(cluster_secret: &[u8; 32]) -> Self {
+        let derive = |purpose: &[u8]| -> [u8; 32] {
+            let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(cluster_secret);
+            let mut derive = key.expect("32 bytes are a valid key");
+            derive.update(purpose);
+            derive.finalize().into_bytes().into()
+        };
+        let secrets = derive(b"trellis access key secrets 1");
+        let secrets = UnboundKey::new(&CHACHA20_POLY1305, &secrets).expect("32 bytes are a valid key");
+        SecretWrapping {
+            secrets: LessSafeKey::new(secrets),
+            objects: SecretKey::new(derive(b"trellis objects 1")),
+        }
+    }
+
+    /// The first version of the key that objects are encrypted with which name none.
+    pub(crate) fn default_key(&self) -> &SecretKey {
+        &self.objects
+    }
+
+    pub fn wrap(&self, random: &dyn Random, id: &str, secret: &str) -> Blob {
+        let mut nonce = [0; NONCE_LEN];
+        random.fill(&mut nonce);
+        let mut sealed = secret.as_bytes().to_vec();
+        let sealing = self.secrets.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::from(id.as_bytes()),
+            &mut sealed,
+        );
+        sealing.expect("a secret is far below the limit of the cipher");
+        Blob::from(&[&nonce[..], &sealed].concat()[..])
+    }
+
+    pub fn unwrap(&self, id: &str, wrapped: &[u8]) -> Option<String> {
+        let (nonce, sealed) = wrapped.split_at_checked(NONCE_LEN)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let mut sealed = sealed.to_vec();
+        let secret = self
+            .secrets
+            .open_in_place(nonce, Aad::from(id.as_bytes()), &mut sealed)
+            .ok()?;
+        String::from_utf8(secret.to_vec()).ok()
+    }
+}

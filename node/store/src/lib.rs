@@ -1,0 +1,292 @@
+//! The object store on top of the cluster: what `trellis-s3api` asks for, in terms of rows and blocks.
+//!
+//! A small object travels inside its row: one round trip in all. A larger one is cut into blocks, each stored with its
+//! reference on a majority, and then the row that names them is written.
+//!
+//! [`ClusterStore`] only composes these components, each of which depends only on those listed before it:
+//!
+//! | Component | Responsibility |
+//! |---|---|
+//! | `Buckets` | Buckets: names, settings, permissions and gates. |
+//! | `AccessKeys` | Access keys. |
+//! | `EncryptionKeys` | Encryption keys and write intents. |
+//! | `Envelopes` | Authenticating and encrypting the metadata of objects and parts. |
+//! | `Quotas` | Checking writes against quotas. |
+//! | `Notifier` | Recording event notifications. |
+//! | `Versions` | Reads and changes of the keys of versioned buckets. |
+//! | `Committer` | Every write of an object, a delete marker or a tombstone. |
+//! | `Objects`, `Uploads` | Objects and multipart uploads. |
+//! | `Items` | K2V items. |
+//! | `Sharding` | Splitting, merging and moving the shards of buckets. |
+//! | `Reconciler` | Reconciling buckets and finding lost data after a forced layout. |
+//! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
+//!
+//! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+
+#[doc(hidden)]
+pub mod assembly;
+pub mod body;
+pub mod buckets;
+mod commit;
+pub mod common;
+pub(crate) mod encryption;
+mod entries;
+mod events;
+mod items;
+pub mod keys;
+mod lifecycle;
+pub(crate) mod listing;
+mod management;
+pub mod object;
+mod recovery;
+pub mod restore;
+mod s3;
+#[cfg(feature = "schema")]
+pub mod schema;
+pub mod shards;
+pub mod uploads;
+pub mod versions;
+
+use std::sync::{Arc, Mutex};
+
+use trellis_cluster::events::Queue;
+use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, Turns};
+use trellis_env::Boxed;
+use trellis_s3api::encryption::EtagKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::lifecycle::DAY_MS;
+use trellis_spec::layout::GatedRow;
+use trellis_spec::row::BucketId;
+
+use buckets::Buckets;
+use buckets::quota::Quotas;
+use commit::Committer;
+use common::credentials::CredentialCache;
+use encryption::secrets::EncryptionKeys;
+use events::Notifier;
+use items::Items;
+use keys::AccessKeys;
+use lifecycle::{LifecycleWork, LifecycleWorker};
+use object::Objects;
+use object::envelope::Envelopes;
+use recovery::Reconciler;
+use shards::Sharding;
+use uploads::Uploads;
+use uploads::idle::UploadExpiry;
+use versions::Versions;
+
+pub use buckets::exposure::PublicObjects;
+pub use buckets::rights::{RightChange, RightsError};
+pub use encryption::secret_evidence::SecretEvidence;
+pub use encryption::secrets::{SecretError, SecretSummary};
+pub use entries::Stored;
+pub use events::webhooks::WebhookProgress;
+pub use keys::Provenance;
+pub use keys::{Imported, KeyError, KeyRights, KeySummary, NewKey, SecretWrapping};
+pub use object::OpenObject;
+pub use restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
+pub use shards::ShardError;
+pub use shards::report::{BucketMove, MoveStage, ShardMove};
+pub use shards::report::{ShardReport, ShardSummary};
+pub use uploads::idle::UnfinishedUploads;
+pub use versions::locked::LockedVersion;
+
+/// The object store of one node.
+#[derive(Clone)]
+pub struct ClusterStore {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    access_keys: Arc<AccessKeys>,
+    pub encryption_keys: Arc<EncryptionKeys>,
+    notifier: Arc<Notifier>,
+    items: Arc<Items>,
+    pub objects: Arc<Objects>,
+    pub uploads: Arc<Uploads>,
+    lifecycle: Arc<LifecycleWorker>,
+    upload_expiry: Arc<UploadExpiry>,
+    pub sharding: Arc<Sharding>,
+}
+
+impl ClusterStore {
+    /// A store that runs its operations through `coordinator`.
+    pub fn new(coordinator: Arc<Coordinator>, wrapping: SecretWrapping) -> Self {
+        ClusterStore::with_events(coordinator, wrapping, None)
+    }
+
+    /// A store that also adds event notifications to `queue`.
+    pub fn with_events(coordinator: Arc<Coordinator>, wrapping: SecretWrapping, queue: Option<Arc<Queue>>) -> Self {
+        let etags = Arc::new(EtagKey::derive(wrapping.default_key()));
+        let wrapping = Arc::new(wrapping);
+        let credentials = Arc::new(CredentialCache::new(&coordinator));
+        let buckets = Arc::new(Buckets::new(coordinator.clone(), credentials.clone()));
+        let encryption_keys = Arc::new(EncryptionKeys::new(coordinator.clone(), wrapping.clone()));
+        let quotas = Arc::new(Quotas::new(coordinator.clone(), buckets.clone()));
+        let access_keys = Arc::new(AccessKeys {
+            coordinator: coordinator.clone(),
+            wrapping,
+            credentials,
+            buckets: buckets.clone(),
+        });
+        let envelopes = Arc::new(Envelopes {
+            encryption_keys: encryption_keys.clone(),
+            etags: etags.clone(),
+        });
+        let notifier = Arc::new(Notifier {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            etags: etags.clone(),
+            queue,
+        });
+        let versions = Arc::new(Versions::new(coordinator.clone(), buckets.clone()));
+        let committer = Arc::new(Committer {
+            versions: versions.clone(),
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            encryption_keys: encryption_keys.clone(),
+            etags,
+            notifier: notifier.clone(),
+        });
+        let objects = Arc::new(Objects {
+            versions,
+            annotation_turns: Turns::new(),
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            encryption_keys: encryption_keys.clone(),
+            envelopes: envelopes.clone(),
+            quotas: quotas.clone(),
+            committer: committer.clone(),
+            notifier: notifier.clone(),
+        });
+        let items = Arc::new(Items {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            quotas: quotas.clone(),
+            nearly_full: Default::default(),
+        });
+        let uploads = Arc::new(Uploads {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            encryption_keys: encryption_keys.clone(),
+            envelopes,
+            quotas,
+            committer: committer.clone(),
+        });
+        let lifecycle = Arc::new(LifecycleWorker {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            objects: objects.clone(),
+            uploads: uploads.clone(),
+            committer,
+            day_ms: DAY_MS,
+            work: Arc::default(),
+        });
+        let upload_expiry = Arc::new(UploadExpiry {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+            uploads: uploads.clone(),
+            unfinished: Mutex::default(),
+        });
+        let sharding = Arc::new(Sharding {
+            coordinator: coordinator.clone(),
+            buckets: buckets.clone(),
+        });
+        ClusterStore {
+            coordinator,
+            buckets,
+            sharding,
+            access_keys,
+            encryption_keys,
+            notifier,
+            items,
+            objects,
+            uploads,
+            lifecycle,
+            upload_expiry,
+        }
+    }
+
+    /// Sets the length of a day in lifecycle rules, so that rules can be tested without waiting.
+    #[must_use]
+    pub fn with_lifecycle_day(mut self, day_ms: u64) -> Self {
+        Arc::make_mut(&mut self.lifecycle).day_ms = day_ms;
+        self
+    }
+
+    /// Applies the lifecycle rules of all buckets until the node stops.
+    pub fn carry_out_lifecycles(self) -> impl Future<Output = ()> {
+        self.lifecycle.run()
+    }
+
+    /// The counters of the lifecycle worker.
+    pub fn lifecycle_work(&self) -> &LifecycleWork {
+        &self.lifecycle.work
+    }
+
+    /// Spreads large buckets over the nodes, and drives their moves, until the node stops.
+    pub fn balance_shards(self) -> impl Future<Output = ()> {
+        self.sharding.run()
+    }
+
+    /// Reconciles the buckets after each forced layout until the node stops. Without it, such a layout pauses deletion forever.
+    pub fn reconcile_buckets(self) -> impl Future<Output = ()> {
+        Arc::new(Reconciler::new(self.coordinator, self.buckets)).run()
+    }
+
+    /// Counts unfinished uploads and aborts idle ones until the node stops.
+    pub fn watch_uploads(self) -> impl Future<Output = ()> {
+        self.upload_expiry.run()
+    }
+
+    /// The unfinished uploads whose rows this node stores, or `None` before the first scan.
+    pub fn unfinished_uploads(&self) -> Option<UnfinishedUploads> {
+        self.upload_expiry.unfinished_uploads()
+    }
+
+    /// Resolves the event notifications of writes with an unknown outcome until the node stops.
+    pub fn settle_events(self) -> impl Future<Output = ()> {
+        self.notifier.settle_events()
+    }
+
+    /// This node's queue of event notifications.
+    pub fn events(&self) -> Option<&Arc<Queue>> {
+        self.notifier.queue.as_ref()
+    }
+}
+
+impl Gatekeeper for ClusterStore {
+    fn behind_gate(&self, bucket: BucketId) -> Boxed<'_, GatedRow> {
+        self.buckets.behind_gate(bucket)
+    }
+}
+
+impl ClusterStore {
+    /// Replaces a report of a full disk with the real cause, if this node's row store rejects writes for another reason.
+    fn explain<T>(&self, written: Result<T, StoreError>) -> Result<T, StoreError> {
+        if matches!(written, Err(StoreError::StorageFull))
+            && let Some(cause) = self.coordinator.replica.rows_fault()
+        {
+            return Err(StoreError::Unavailable(format!("cannot write metadata: {cause}")));
+        }
+        written
+    }
+}
+
+/// What a failed read of rows is to a client.
+fn read_failed(error: ClusterError) -> StoreError {
+    match error {
+        ClusterError::Unreached | ClusterError::Unknown => {
+            StoreError::Unavailable("too few replicas responded in time".to_owned())
+        }
+        ClusterError::Gated => StoreError::SlowDown,
+        ClusterError::Full => StoreError::StorageFull,
+        ClusterError::Clock => StoreError::Unavailable("this node's clock is skewed".to_owned()),
+    }
+}
+
+/// What a failed unconditional write is to a client.
+fn write_failed(error: ClusterError) -> StoreError {
+    match error {
+        ClusterError::Unknown => StoreError::OutcomeUnknown,
+        ClusterError::Unreached | ClusterError::Gated | ClusterError::Full | ClusterError::Clock => read_failed(error),
+    }
+}

@@ -1,0 +1,126 @@
+//! Scans this node's rows of a bucket for keys and uploads on which a rule may be due.
+
+use trellis_cluster::Coordinator;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_spec::gate::GateState;
+use trellis_spec::register::Cell;
+use trellis_spec::row::{Object, Row, RowKey, UploadId, successor};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Snapshot, Version, Window};
+
+use super::STEP_ROWS;
+use super::rules::{History, Rules};
+use crate::common::index::BucketIndex;
+use crate::listing::scan::just_after;
+
+/// Something on which a rule is due according to this node's rows.
+pub(super) enum Candidate {
+    /// An object in a bucket without versioning.
+    Object(ObjectKey),
+    /// A key in a versioned bucket.
+    Versions(ObjectKey),
+    Upload(ObjectKey, UploadId),
+}
+
+/// The position of a scan.
+pub enum Cursor {
+    /// At this row of the objects of a bucket without versioning.
+    Objects(RowKey),
+    /// At this row of the uploads.
+    Uploads(RowKey),
+    /// At the newest version of this object key.
+    Key(RowKey),
+    /// At the versions of this object key that are older than the stamp, after those in the history.
+    Below(RowKey, Option<Stamp>, Box<History>),
+}
+
+/// The candidates of one step, and the position of the next step.
+pub(super) type Step = (Vec<Candidate>, Option<Cursor>);
+
+/// Reads the next rows of one shard. The scan ends early if this node no longer stores them.
+pub(super) fn scan(
+    coordinator: &Coordinator,
+    index: BucketIndex,
+    rules: &Rules,
+    cursor: Cursor,
+) -> Result<Step, StoreError> {
+    let (replica, known) = (&coordinator.replica, coordinator.layouts().now());
+    let newest = known.peer.knowledge.newest();
+    let Some(epoch) = newest.and_then(|layout| replica.epoch(index.placement().partition(layout))) else {
+        return Ok((Vec::new(), None));
+    };
+    let rows = |table: RowKey, from: &RowKey, next: fn(RowKey) -> Cursor| {
+        let (end, max_bytes) = (successor(&table), coordinator.limits.scan_max_bytes);
+        let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
+        let range = range.map_err(internal)?.value;
+        let due = range.cells.iter();
+        let due = due.filter_map(|(row, cell)| due_row(index, rules, row, cell));
+        Ok((due.collect(), range.bound.map(next)))
+    };
+    let (from, mut below, mut history) = match cursor {
+        Cursor::Objects(from) => return rows(index.objects_from(b""), &from, Cursor::Objects),
+        Cursor::Uploads(from) => return rows(index.uploads_from(b"", None), &from, Cursor::Uploads),
+        Cursor::Key(from) => (from, None, History::default()),
+        Cursor::Below(from, below, history) => (from, below, *history),
+    };
+
+    // A local scan does not check the gate.
+    let range = index.keys(GateState::default(), "", from, STEP_ROWS);
+    let page = replica.scan_versions(epoch, &range, below).map_err(internal)?.value;
+    let mut candidates = Vec::new();
+    for (name, snapshot) in page.keys {
+        if name != range.from {
+            (below, history) = (None, History::default());
+        }
+        let Some(key) = parse(&name) else { continue };
+        let mut versions = live_versions(&snapshot, below).into_iter();
+        let is_due = versions.any(|version| history.visit(rules, &key, version).is_some());
+        match snapshot.bound {
+            Some(_) if is_due => {
+                candidates.push(Candidate::Versions(key));
+                return Ok((candidates, Some(Cursor::Key(just_after(name)))));
+            }
+            Some(bound) => {
+                let below = Window::at_or_below(bound, 1).below;
+                return Ok((candidates, Some(Cursor::Below(name, below, Box::new(history)))));
+            }
+            None if is_due || history.expired_marker(rules, &key).is_some() => {
+                candidates.push(Candidate::Versions(key));
+            }
+            None => {}
+        }
+    }
+    Ok((candidates, page.bound.map(Cursor::Key)))
+}
+
+fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) -> Option<Candidate> {
+    let content = cell.accepted.as_ref()?.content.live()?;
+    if let Some(object) = content.object() {
+        let key = parse(index.object_key(row)?)?;
+        return rules.object_action(&key, object).map(|_| Candidate::Object(key));
+    }
+    let (key, upload) = index.upload_key(row)?;
+    let key = parse(&key)?;
+    let is_due = rules.is_upload_due(&key, content.upload()?);
+    is_due.then_some(Candidate::Upload(key, upload))
+}
+
+/// The live versions of a snapshot, newest first. Every snapshot has the null version, which belongs to only one of them.
+fn live_versions(snapshot: &Snapshot<Object>, below: Option<Stamp>) -> Vec<&Version<Object>> {
+    let window = Window { below, limit: u32::MAX };
+    let held = snapshot.versions.values().filter_map(|held| held.content.live());
+    let mut versions: Vec<_> = held
+        .filter(|version| version.is_live() && window.covers(snapshot.bound, version.stamp))
+        .collect();
+    versions.sort_by_key(|version| std::cmp::Reverse(version.stamp));
+    versions
+}
+
+fn parse(key: &[u8]) -> Option<ObjectKey> {
+    ObjectKey::parse(std::str::from_utf8(key).ok()?).ok()
+}
+
+fn internal(error: impl ToString) -> StoreError {
+    StoreError::Internal(error.to_string())
+}

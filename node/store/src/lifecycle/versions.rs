@@ -1,0 +1,144 @@
+//! Applies lifecycle rules to one key of a versioned bucket.
+//!
+//! Every change is conditional on the object that was evaluated, so concurrent workers and clients cannot make it apply twice
+//! or to a newer object.
+//!
+//! A version's position cannot be part of that condition, because it depends on other rows. Immediately before it changes a
+//! noncurrent version, the worker therefore verifies that the version that was current in the listing still exists. If a client
+//! deletes all newer versions by ID between that read and the deletion, the version is deleted although it has just become
+//! current. The result is the same as if the rule had been applied just before the client's deletion.
+
+use trellis_cluster::{KeyCommand, KeyOutcome};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::settings::lifecycle::Action;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Object, ObjectChange};
+use trellis_spec::version::lock::Bypass;
+use trellis_spec::version::{Version, Window};
+
+use super::rules::History;
+use super::{LifecycleWorker, STEP_ROWS};
+use crate::commit::version::{Added, VersionCommit};
+use crate::common::cause::ChangeCause;
+use crate::common::support::CoordinatorExt;
+use crate::object::attributes::STORAGE_CLASS;
+use crate::object::delete::{Removed, VersionDeletion};
+use crate::object::locate::Addressed;
+use crate::versions::unexpected;
+
+impl LifecycleWorker {
+    /// Lists the versions of a key on a quorum and applies the actions that are due. Returns the number of changes.
+    #[boxed]
+    pub(super) async fn apply_to_versions(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<u64, StoreError> {
+        let limit = u32::try_from(STEP_ROWS).unwrap_or(u32::MAX);
+        let (mut window, mut history, mut changes) = (Window::newest(limit), History::default(), 0);
+        while let Some(rules) = self.rules_of(bucket).await? {
+            let list = self.objects.versions.run(bucket, key, KeyCommand::List(window));
+            let KeyOutcome::Listed(listed) = list.await? else {
+                return Err(unexpected());
+            };
+            if history.current.is_none()
+                && listed
+                    .versions
+                    .first()
+                    .is_some_and(|first| listed.current != Some(first.stamp))
+            {
+                // A version was added after the first window was listed.
+                break;
+            }
+            let visit = |version| Some((version, history.visit(&rules, key, version)?));
+            let due: Vec<_> = listed.versions.iter().filter_map(visit).collect();
+            // Oldest first, because the age of a noncurrent version depends on its successor.
+            for (version, action) in due.into_iter().rev() {
+                self.coordinator.rest(1).await;
+                let newer = history.current.as_ref().filter(|current| current.id != version.id);
+                if let Some(newer) = newer
+                    && !self.still_exists(bucket, key, newer).await?
+                {
+                    return Ok(changes);
+                }
+                changes += self.apply_to_version(bucket, key, version, action).await?;
+            }
+            let Some(bound) = listed.bound else {
+                if let Some(marker) = history.expired_marker(&rules, key) {
+                    changes += self
+                        .apply_to_version(bucket, key, marker, Action::DeleteVersion)
+                        .await?;
+                }
+                break;
+            };
+            window = Window::at_or_below(bound, limit);
+            self.coordinator.rest(1).await;
+        }
+        Ok(changes)
+    }
+
+    /// Whether a version exists or, if it is the null version, has been replaced by a newer one.
+    async fn still_exists(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: &Version<Object>,
+    ) -> Result<bool, StoreError> {
+        let found = self.objects.versions.find(bucket, key, Some(version.id), Fetch::Head);
+        Ok(found.await?.is_some_and(|found| found.stamp >= version.stamp))
+    }
+
+    async fn apply_to_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: &Version<Object>,
+        action: Action,
+    ) -> Result<u64, StoreError> {
+        let (id, object) = (version.id, version.body.object());
+        let mut unchanged = ObjectChange {
+            expected: Some(object.cloned()),
+            ..ObjectChange::default()
+        };
+        let applied = match action {
+            Action::Expire => {
+                let commit = VersionCommit {
+                    bucket,
+                    key,
+                    op: self.coordinator.fresh_op(),
+                    object: None,
+                    cause: ChangeCause::ExpireWithMarker,
+                    condition: Some(unchanged),
+                    logs: Vec::new(),
+                    until_us: u64::MAX,
+                };
+                let added = self.committer.add_version(commit).await;
+                added.map(|added| matches!(added, Added::Version(_)))
+            }
+            Action::DeleteVersion => {
+                let deletion = VersionDeletion {
+                    id,
+                    bypass: Bypass::None,
+                    condition: Some(unchanged),
+                    cause: ChangeCause::Expire,
+                };
+                let removed = self.objects.delete_version(bucket, key, deletion).await;
+                removed.map(|removed| matches!(removed, Removed::Version(Some(_))))
+            }
+            Action::Transition(class) => {
+                let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
+                unchanged.headers.extend([header]);
+                let (at, object) = (
+                    Addressed {
+                        bucket,
+                        key,
+                        id: Some(id),
+                    },
+                    object.ok_or_else(unexpected)?,
+                );
+                let amended = self.objects.amend(at, (id, object), unchanged, ChangeCause::Transition);
+                amended.await.map(|amended| amended.is_some())
+            }
+        };
+        self.record(applied, matches!(action, Action::Transition(_)))
+    }
+}

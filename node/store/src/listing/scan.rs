@@ -1,0 +1,264 @@
+//! Listing objects and uploads: ranges of rows, as a majority holds them.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use trellis_cluster::{Coordinator, Listable, Span, checksum_of};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::access::owner_of;
+use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::encryption::EtagKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{ObjectKey, Timestamp};
+use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
+use trellis_spec::listing::{Counted, Page};
+use trellis_spec::register::{Content, Value};
+use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
+
+use crate::buckets::Buckets;
+use crate::common::ids::{upload_id, upload_text};
+use crate::common::index::BucketIndex;
+use crate::object::{Objects, attributes};
+use crate::read_failed;
+use crate::uploads::{Uploads, is_unfinished};
+use crate::versions::convert::stored_id;
+
+/// Where much was deleted, a page costs as much as many rows.
+pub(crate) const SCAN_LEAST_ROWS: usize = 128;
+
+impl Objects {
+    /// Objects in key order.
+    #[boxed]
+    pub(crate) async fn scan_objects(&self, bucket: &BucketInfo, scan: &Scan) -> Result<ObjectPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none()
+            && let Some(page) = self.scan_unversioned(bucket, scan).await?
+        {
+            return Ok(page);
+        }
+        self.versions.scan_current(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Versions and delete markers in key order, newest first within a key.
+    #[boxed]
+    pub async fn scan_versions(&self, bucket: &BucketInfo, scan: &VersionScan) -> Result<VersionPage, StoreError> {
+        if self.buckets.versioning(bucket).await?.is_none() {
+            let from = match &scan.from {
+                VersionBound::Key(bound) => bound.clone(),
+                VersionBound::After(key, id) => stored_id(id).map(|_| Bound::Excluded(key.clone()))?,
+            };
+            let (prefix, limit) = (scan.prefix.clone(), scan.limit);
+            if let Some(page) = self.scan_unversioned(bucket, &Scan { prefix, from, limit }).await? {
+                return Ok(null_versions(page));
+            }
+        }
+        self.versions.scan_versions(bucket, scan, &self.envelopes.etags).await
+    }
+
+    /// Returns `None` if the bucket turns out to have versioning.
+    async fn scan_unversioned(&self, bucket: &BucketInfo, scan: &Scan) -> Result<Option<ObjectPage>, StoreError> {
+        let index = BucketIndex::of(bucket);
+        let prefix = index.objects_from(scan.prefix.as_bytes());
+        let from = match &scan.from {
+            Bound::Unbounded => prefix.clone(),
+            Bound::Included(from) => index.objects_from(from.as_bytes()).max(prefix.clone()),
+            Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
+        };
+        let found = range::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
+        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            return Ok(None);
+        }
+        let key = |mut row: RowKey| {
+            let key = row.len() - index.object_key(&row)?.len();
+            row.drain(..key);
+            String::from_utf8(row).ok()
+        };
+        let entries = found.rows.into_iter();
+        Ok(Some(ObjectPage {
+            entries: entries
+                .filter_map(|(row, summary)| listed_object(key(row)?, summary, &self.envelopes.etags))
+                .collect(),
+            resume: found.resume.and_then(key),
+        }))
+    }
+}
+
+impl Uploads {
+    /// Unfinished uploads in the order of key and upload id.
+    #[boxed]
+    pub(crate) async fn scan_open_uploads(
+        &self,
+        bucket: &BucketInfo,
+        scan: &UploadScan,
+    ) -> Result<UploadPage, StoreError> {
+        let index = BucketIndex::of(bucket);
+        let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
+        let start = uploads_start(index, &scan.from).max(prefix.clone());
+        let found = range::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
+        let key = |row: &[u8]| {
+            let (key, upload) = index.upload_key(row)?;
+            Some((String::from_utf8(key).ok()?, upload_text(upload)))
+        };
+        let entry = |(row, value): &(RowKey, Row)| {
+            let (key, id) = key(row)?;
+            let upload = open_upload(value)?;
+            let initiated = Timestamp::from_ms(upload.initiated_ms);
+            let checksum = attributes::agreement(&upload.headers);
+            Some(UploadInfo {
+                key: ObjectKey::parse(key).ok()?,
+                id,
+                initiated,
+                checksum,
+                storage_class: attributes::storage_class(&upload.headers),
+                initiator: Some(AccessKey(upload.initiator.clone())),
+                owner: owner_of(&attributes::to_metadata(&upload.headers)),
+            })
+        };
+        let entries = found.rows.iter().filter_map(entry).collect();
+        Ok(UploadPage {
+            entries,
+            resume: found.resume.and_then(|row| key(&row)),
+        })
+    }
+}
+
+/// The first live rows from `from` on: lists on over what was deleted, or skips it, until there is one, or nothing more.
+async fn range<V: Listable>(
+    coordinator: &Coordinator,
+    buckets: &Buckets,
+    bucket: &BucketInfo,
+    from: RowKey,
+    prefix: &RowKey,
+    limit: usize,
+) -> Result<Live<V>, StoreError> {
+    let limits = &coordinator.limits;
+    let scanning = scan_on(
+        coordinator,
+        buckets,
+        bucket,
+        from,
+        prefix,
+        limit.clamp(1, limits.scan_max_rows),
+    );
+    let deadline = Duration::from_millis(limits.scan_deadline_ms);
+    let scanned = coordinator.env.timeout(deadline, scanning).await;
+    scanned.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
+}
+
+async fn scan_on<V: Listable>(
+    coordinator: &Coordinator,
+    buckets: &Buckets,
+    bucket: &BucketInfo,
+    mut from: RowKey,
+    prefix: &RowKey,
+    limit: usize,
+) -> Result<Live<V>, StoreError> {
+    let most = coordinator.limits.scan_max_rows;
+    let mut rows = limit.max(SCAN_LEAST_ROWS).min(most);
+    let (mut skips, mut gate) = (true, Gate::Open);
+    loop {
+        let span = Span {
+            from,
+            ..BucketIndex::of(bucket).span(prefix.clone(), rows)
+        };
+        let listed = coordinator.list_as::<V>(&span, Counted::All).await;
+        let listed = listed.map_err(read_failed)?;
+        buckets.check_gate(bucket, listed.gate).await?;
+        gate = gate.combined(listed.gate);
+        match listed.page.bound.clone() {
+            Some(bound) if listed.page.live().next().is_none() => from = bound,
+            Some(_) | None => return Ok(Live::first(listed.page, limit, gate)),
+        }
+        if skips && listed.page.rows.len() >= SCAN_LEAST_ROWS {
+            let rest = Span {
+                from: from.clone(),
+                ..span
+            };
+            match coordinator.skip_deleted(&rest).await {
+                Some(behind) if behind == rest.to => {
+                    return Ok(Live {
+                        rows: Vec::new(),
+                        resume: None,
+                        gate,
+                    });
+                }
+                Some(behind) => from = behind,
+                None => skips = false,
+            }
+        }
+        rows = (rows * 2).min(most);
+    }
+}
+
+/// Live rows, and the last one up to which everything was seen if there may be more.
+struct Live<V> {
+    rows: Vec<(RowKey, V)>,
+    resume: Option<RowKey>,
+    /// The gate, as the replicas reported it.
+    gate: Gate,
+}
+
+impl<V: Value> Live<V> {
+    fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
+        let last_seen = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
+        let live = page.rows.into_iter().filter_map(|(key, held)| match held.content {
+            Content::Value(value) => Some((key, value)),
+            Content::Tombstone => None,
+        });
+        let mut live = live.fuse();
+        let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
+        let last_taken = rows.last().map(|(key, _)| key.clone());
+        let resume = live.next().map_or(last_seen, |_| last_taken);
+        Live { rows, resume, gate }
+    }
+}
+
+fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
+    match from {
+        UploadBound::Key(Bound::Unbounded) => index.uploads_from(b"", None),
+        UploadBound::Key(Bound::Included(key)) => index.uploads_from(key.as_bytes(), None),
+        UploadBound::Key(Bound::Excluded(key)) => index.uploads_after(key.as_bytes()),
+        UploadBound::After(key, upload) => match upload_id(upload) {
+            Some(upload) => just_after(index.uploads_from(key.as_bytes(), Some(upload))),
+            // Clients may name anything as a marker: what no upload can have comes before all of the key's.
+            None => index.uploads_from(key.as_bytes(), None),
+        },
+    }
+}
+
+/// The objects of a bucket without versioning, as versions.
+fn null_versions(page: ObjectPage) -> VersionPage {
+    let version = |object: ListedObject| ListedVersion {
+        key: object.key.clone(),
+        version: VersionId::null(),
+        is_latest: true,
+        modified: object.modified,
+        object: Some(object),
+    };
+    VersionPage {
+        entries: page.entries.into_iter().map(version).collect(),
+        resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
+    }
+}
+
+pub(crate) fn just_after(mut key: RowKey) -> RowKey {
+    key.push(0);
+    key
+}
+
+pub(crate) fn listed_object(key: String, summary: Summary, etags: &EtagKey) -> Option<ListedObject> {
+    Some(ListedObject {
+        key: ObjectKey::parse(key).ok()?,
+        size: summary.size,
+        etag: etags.decrypt(&summary.etag),
+        modified: Timestamp::from_ms(summary.modified_ms),
+        checksum: checksum_of(&summary),
+        storage_class: summary.storage_class,
+    })
+}
+
+fn open_upload(row: &Row) -> Option<&Upload> {
+    row.upload().filter(|upload| is_unfinished(upload))
+}

@@ -1,0 +1,137 @@
+//! What a client says about an object, as the headers that a row keeps.
+
+use std::collections::BTreeMap;
+
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectPart, Timestamp};
+use trellis_spec::row::{Object, Upload};
+
+pub type Headers = BTreeMap<String, String>;
+
+const USER_PREFIX: &str = "x-amz-meta-";
+const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
+const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
+const CHECKSUM_ALGORITHM: &str = "x-amz-checksum-algorithm";
+pub(crate) const STORAGE_CLASS: &str = "x-amz-storage-class";
+/// Headers that describe a row, and that neither clients nor copies may get.
+const INTERNAL: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
+
+/// Metadata as headers.
+pub fn to_headers(metadata: &Metadata) -> Headers {
+    let named = NAMED
+        .iter()
+        .filter_map(|(name, get, _)| Some(((*name).to_owned(), get(metadata).clone()?)));
+    let user = metadata
+        .user
+        .iter()
+        .map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.clone()));
+    let beside = metadata.beside.iter();
+    let beside = beside.map(|(name, value)| (name.clone(), value.clone()));
+    named.chain(user).chain(beside).collect()
+}
+
+/// Headers as metadata.
+pub fn to_metadata(headers: &Headers) -> Metadata {
+    let mut metadata = Metadata::default();
+    for (name, value) in headers {
+        if let Some(user) = name.strip_prefix(USER_PREFIX) {
+            metadata.user.insert(user.to_owned(), value.clone());
+        } else if let Some((_, _, get_mut)) = NAMED.iter().find(|(named, _, _)| named == name) {
+            *get_mut(&mut metadata) = Some(value.clone());
+        } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL.contains(&name.as_str()) {
+            metadata.beside.insert(name.clone(), value.clone());
+        }
+    }
+    metadata
+}
+
+type Get = fn(&Metadata) -> &Option<String>;
+type GetMut = fn(&mut Metadata) -> &mut Option<String>;
+
+const NAMED: [(&str, Get, GetMut); 8] = [
+    ("content-type", |m| &m.content_type, |m| &mut m.content_type),
+    ("cache-control", |m| &m.cache_control, |m| &mut m.cache_control),
+    (
+        "content-disposition",
+        |m| &m.content_disposition,
+        |m| &mut m.content_disposition,
+    ),
+    ("content-encoding", |m| &m.content_encoding, |m| &mut m.content_encoding),
+    ("content-language", |m| &m.content_language, |m| &mut m.content_language),
+    ("expires", |m| &m.expires, |m| &mut m.expires),
+    (
+        "x-amz-website-redirect-location",
+        |m| &m.website_redirect_location,
+        |m| &mut m.website_redirect_location,
+    ),
+    (STORAGE_CLASS, |m| &m.storage_class, |m| &mut m.storage_class),
+];
+
+/// The storage class in headers.
+pub(crate) fn storage_class(headers: &Headers) -> Option<String> {
+    headers.get(STORAGE_CLASS).cloned()
+}
+
+/// Adds a checksum to headers.
+pub fn put_checksum(headers: &mut Headers, checksum: Option<ObjectChecksum>) {
+    if let Some(checksum) = checksum {
+        headers.insert(
+            checksum.value.algorithm().header().to_owned(),
+            checksum.value.to_base64(),
+        );
+        headers.insert(CHECKSUM_TYPE.to_owned(), checksum.kind.name().to_owned());
+    }
+}
+
+/// The checksum in headers.
+pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
+    let value = checksums(headers).into_iter().next()?;
+    let kind = headers.get(CHECKSUM_TYPE).and_then(|name| ChecksumKind::parse(name));
+    Some(ObjectChecksum {
+        value,
+        kind: kind.unwrap_or(ChecksumKind::FullObject),
+    })
+}
+
+/// All checksums in headers.
+pub fn checksums(headers: &Headers) -> Vec<Checksum> {
+    let text = |algorithm: &Algorithm| headers.get(algorithm.header());
+    Algorithm::ALL
+        .iter()
+        .filter_map(|algorithm| Checksum::from_base64(*algorithm, text(algorithm)?))
+        .collect()
+}
+
+/// Checksums as headers.
+pub fn from_checksums(checksums: &[Checksum]) -> Headers {
+    checksums
+        .iter()
+        .map(|sum| (sum.algorithm().header().to_owned(), sum.to_base64()))
+        .collect()
+}
+
+/// Adds what an upload agreed on.
+pub fn put_agreement(headers: &mut Headers, agreed: Option<(Algorithm, ChecksumKind)>) {
+    if let Some((algorithm, kind)) = agreed {
+        headers.insert(CHECKSUM_ALGORITHM.to_owned(), algorithm.name().to_owned());
+        headers.insert(CHECKSUM_TYPE.to_owned(), kind.name().to_owned());
+    }
+}
+
+/// What an upload agreed on.
+pub fn agreement(headers: &Headers) -> Option<(Algorithm, ChecksumKind)> {
+    let algorithm = Algorithm::parse(headers.get(CHECKSUM_ALGORITHM)?)?;
+    Some((algorithm, ChecksumKind::parse(headers.get(CHECKSUM_TYPE)?)?))
+}
+
+/// An object's row as clients see it.
+pub(crate) fn info(object: &Object, parts: Vec<ObjectPart>) -> ObjectInfo {
+    ObjectInfo {
+        size: object.size,
+        etag: Etag::parse(&object.etag),
+        modified: Timestamp::from_ms(object.modified_ms),
+        metadata: to_metadata(&object.headers),
+        checksum: checksum(&object.headers),
+        parts,
+    }
+}

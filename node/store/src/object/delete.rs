@@ -1,0 +1,215 @@
+//! Deletes objects and versions.
+
+use trellis_cluster::{KeyCommand, KeyOptions, KeyOutcome};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::Origin;
+use trellis_s3api::store::versions::{DeleteObject, Deletion};
+use trellis_spec::derived::Requester;
+use trellis_spec::register::{Content, OpId};
+use trellis_spec::row::{Object, ObjectChange};
+use trellis_spec::version::lock::Bypass;
+use trellis_spec::version::{Version, VersionId};
+
+use super::Objects;
+use crate::commit::version::{Added, VersionCommit};
+use crate::commit::{Commit, CommitMode, Committed};
+use crate::common::cause::ChangeCause;
+use crate::common::ids::conditional_op;
+use crate::common::support::CoordinatorExt;
+use crate::versions::convert::{client_id, is_delete_marker, stored_bypass, stored_id};
+use crate::versions::rejection;
+
+/// How often the deletion of a version is tried while concurrent changes leave its outcome unknown.
+const DELETE_TRIES: usize = 3;
+
+/// A request to delete one version permanently.
+pub struct VersionDeletion {
+    pub id: VersionId,
+    pub bypass: Bypass,
+    pub condition: Option<ObjectChange>,
+    pub cause: ChangeCause,
+}
+
+/// The decision on a [`VersionDeletion`].
+pub enum Removed {
+    /// The version does not exist any more. This is what the request removed, if anything.
+    Version(Option<Version<Object>>),
+    /// The condition failed on this version.
+    Refused(Option<Version<Object>>),
+}
+
+impl Objects {
+    /// DeleteObject, with or without a version ID.
+    #[boxed]
+    pub async fn delete(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        request: DeleteObject,
+    ) -> Result<Deletion, StoreError> {
+        let (id, condition) = (request.version.as_ref().map(stored_id).transpose()?, &request.condition);
+        let op = conditional_op(&self.coordinator, origin, bucket, key, condition, "");
+        let mut is_versioned = self.buckets.versioning(bucket).await?.is_some();
+        if !is_versioned {
+            is_versioned = match id {
+                None | Some(VersionId::Null) => self.delete_unversioned(bucket, key, op, condition).await?,
+                Some(VersionId::Stamped(_)) => Box::pin(self.buckets.versioning_now(bucket)).await?.is_some(),
+            };
+        }
+        let (version, is_delete_marker) = match id {
+            _ if !is_versioned => (request.version, false),
+            None => (
+                Some(client_id(self.delete_current(bucket, key, op, condition).await?)),
+                true,
+            ),
+            Some(id) => {
+                let deletion = VersionDeletion {
+                    id,
+                    bypass: stored_bypass(request.bypass),
+                    condition: self.committer.version_condition(condition),
+                    cause: ChangeCause::Delete,
+                };
+                match self.delete_version(bucket, key, deletion).await? {
+                    Removed::Version(removed) => (request.version, removed.as_ref().is_some_and(is_delete_marker)),
+                    Removed::Refused(version) => {
+                        let object = version.as_ref().and_then(|version| version.body.object());
+                        condition.holds(object.map(|object| self.envelopes.etags.decrypt(&object.etag)).as_ref())?;
+                        return Err(StoreError::PreconditionFailed);
+                    }
+                }
+            }
+        };
+        Ok(Deletion {
+            version,
+            is_delete_marker,
+        })
+    }
+
+    /// Writes a tombstone, even if there is no object. Returns true, without deleting, if the bucket turns out to have versioning.
+    async fn delete_unversioned(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        op: OpId,
+        condition: &WriteCondition,
+    ) -> Result<bool, StoreError> {
+        let commit = Commit {
+            bucket,
+            key,
+            op,
+            content: Content::Tombstone,
+            cause: ChangeCause::Delete,
+            mode: CommitMode::Request {
+                condition,
+                until_us: u64::MAX,
+            },
+        };
+        match self.committer.commit(commit).await?.finish()? {
+            Committed::Done(_) => Ok(false),
+            Committed::Refused(current) => Ok(condition.holds(current.as_ref()).map(|()| false)?),
+            Committed::Versioned => Ok(true),
+        }
+    }
+
+    /// Adds a delete marker, and returns its ID.
+    async fn delete_current(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        op: OpId,
+        condition: &WriteCondition,
+    ) -> Result<VersionId, StoreError> {
+        let commit = VersionCommit {
+            bucket,
+            key,
+            op,
+            object: None,
+            cause: ChangeCause::CreateDeleteMarker,
+            condition: self.committer.version_condition(condition),
+            logs: Vec::new(),
+            until_us: u64::MAX,
+        };
+        match self.committer.add_version(commit).await? {
+            Added::Version(id) => Ok(id),
+            Added::Refused(current) => {
+                condition.holds(current.as_ref())?;
+                Err(StoreError::PreconditionFailed)
+            }
+        }
+    }
+
+    /// Removes a version whose metadata is lost, whatever its lock was. Returns false for any other version.
+    #[boxed]
+    pub async fn discard_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        id: VersionId,
+    ) -> Result<bool, StoreError> {
+        let is_discarded = self.versions.discard(bucket, key, id, Requester::Operator).await?;
+        if is_discarded {
+            self.versions.reconcile_later(bucket, key).await;
+        }
+        Ok(is_discarded)
+    }
+
+    /// Deletes a version of a key in a versioned bucket, unless it is locked.
+    #[boxed]
+    pub async fn delete_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        deletion: VersionDeletion,
+    ) -> Result<Removed, StoreError> {
+        if deletion.cause.is_from_client() {
+            self.coordinator.note_operation();
+        }
+        let (id, op) = (deletion.id, self.coordinator.fresh_op());
+        let is_plain_request = deletion.cause.is_from_client() && deletion.condition.is_none();
+        let command = match deletion.condition {
+            Some(condition) => KeyCommand::DeleteVersionIf(id, deletion.bypass, condition),
+            None => KeyCommand::DeleteVersion(id, deletion.bypass),
+        };
+        let event = self
+            .notifier
+            .record_version(bucket, key, id, op, None, deletion.cause)
+            .await?;
+        let mut tries = 0;
+        let (outcome, stamp) = loop {
+            tries += 1;
+            match self
+                .versions
+                .run_with(bucket, key, command.clone(), KeyOptions::default)
+                .await
+            {
+                // A retry could delete a newer null version.
+                Err(StoreError::OutcomeUnknown) if tries < DELETE_TRIES && id != VersionId::Null => {}
+                Err(error @ StoreError::Unavailable(_)) if tries == 1 && is_plain_request => {
+                    if !Box::pin(self.versions.discard(bucket, key, id, Requester::Client)).await? {
+                        return Err(error);
+                    }
+                }
+                Err(_) if tries > 1 => return Err(StoreError::OutcomeUnknown),
+                result => break result?,
+            }
+        };
+        if matches!(&outcome, KeyOutcome::Deleted(removed) if removed.is_some() || tries > 1) {
+            event.made(stamp);
+        } else {
+            event.not_made();
+        }
+        if let KeyOutcome::Deleted(removed) = outcome {
+            self.versions.reconcile_later(bucket, key).await;
+            Ok(Removed::Version(removed))
+        } else if let KeyOutcome::PreconditionFailed(version) = outcome {
+            Ok(Removed::Refused(version))
+        } else {
+            Err(rejection(&outcome))
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds the version of an object that a request addresses, in a bucket with or without versioning.
+
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::store::versions::ObjectVersion;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, Object};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::annotation::Protection;
+use trellis_spec::version::lock::Lock;
+use trellis_spec::version::{Body, Version, VersionId};
+
+use super::{Objects, live_object};
+use crate::common::index::BucketIndex;
+use crate::read_failed;
+use crate::versions::convert::{delete_marker, describe_version, stored_id};
+
+/// The version that a request addresses.
+#[derive(Clone, Copy)]
+pub struct Addressed<'a> {
+    pub bucket: &'a BucketInfo,
+    pub key: &'a ObjectKey,
+    /// `None` addresses the current version.
+    pub id: Option<VersionId>,
+}
+
+impl<'a> Addressed<'a> {
+    pub fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
+        Addressed { bucket, key, id: None }
+    }
+
+    pub fn version(bucket: &'a BucketInfo, object: ObjectVersion<'a>) -> Result<Self, StoreError> {
+        let (key, id) = (object.key, Some(stored_id(object.version)?));
+        Ok(Addressed { bucket, key, id })
+    }
+
+    /// The error if the version does not exist.
+    pub(super) fn missing(self) -> StoreError {
+        match self.id {
+            Some(_) => StoreError::NoSuchVersion,
+            None => StoreError::NoSuchKey,
+        }
+    }
+
+    /// The row that stores a version of this key; `None` is the object in a bucket without versioning.
+    pub(super) fn row(self, version: Option<(VersionId, Lock)>) -> Address {
+        let id = version.map_or(VersionId::Null, |(id, _)| id);
+        BucketIndex::of(self.bucket).versioned(self.key).version(id)
+    }
+
+    /// The key of the row to which the envelopes of all versions are bound.
+    pub(super) fn envelope_row(self) -> Vec<u8> {
+        BucketIndex::of(self.bucket).object(self.key).address.key
+    }
+}
+
+/// A version that was read.
+pub(crate) struct Located {
+    pub object: Object,
+    /// Its ID and lock; `None` in a bucket that has never had versioning.
+    pub version: Option<(VersionId, Lock)>,
+    revision: u32,
+}
+
+impl Located {
+    /// The result of a read in a bucket without versioning.
+    pub(super) fn of_object(at: Addressed<'_>, object: Option<Object>) -> Result<Located, StoreError> {
+        object.map(Located::unversioned).ok_or_else(|| at.missing())
+    }
+
+    pub(super) fn unversioned(object: Object) -> Located {
+        let (version, revision) = (None, 0);
+        Located {
+            object,
+            version,
+            revision,
+        }
+    }
+
+    /// The result of a read in a versioned bucket. A delete marker is an error.
+    pub(super) fn of_version(at: Addressed<'_>, found: Option<Version<Object>>) -> Result<Located, StoreError> {
+        let found = found.ok_or_else(|| at.missing())?;
+        let (version, revision) = (Some((found.id, found.lock)), found.revision);
+        match found.body {
+            Body::Object(object) => Ok(Located {
+                object,
+                version,
+                revision,
+            }),
+            Body::DeleteMarker => Err(delete_marker(&found)),
+        }
+    }
+
+    /// The state that protects the version's annotations.
+    pub(super) fn protection(&self) -> Protection {
+        let (lock, revision) = (self.version.map(|(_, lock)| lock).unwrap_or_default(), self.revision);
+        Protection { lock, revision }
+    }
+
+    /// The row that stores the version.
+    pub(super) fn row(&self, at: Addressed<'_>) -> Address {
+        at.row(self.version)
+    }
+}
+
+/// Adds the ID and the lock of a version to its description.
+pub(crate) fn with_version(mut info: ObjectInfo, version: Option<(VersionId, Lock)>) -> ObjectInfo {
+    if let Some((id, lock)) = version {
+        describe_version(&mut info.metadata, id, lock);
+    }
+    info
+}
+
+impl Objects {
+    /// Reads an object version, in a bucket that existed when it was read. A delete marker is an error.
+    pub(crate) async fn locate(&self, at: Addressed<'_>, fetch: Fetch) -> Result<Located, StoreError> {
+        self.locate_chosen(at, fetch, &mut None).await
+    }
+
+    /// The same. `chosen` receives the row and the ballot on which a quorum agreed, also if they show that the object is missing.
+    pub(super) async fn locate_chosen(
+        &self,
+        at: Addressed<'_>,
+        fetch: Fetch,
+        chosen: &mut Option<(Address, Stamp)>,
+    ) -> Result<Located, StoreError> {
+        if self.buckets.versioning(at.bucket).await?.is_none()
+            && let Some(located) = self.locate_unversioned(at, fetch, chosen).await?
+        {
+            return Ok(located);
+        }
+        // Boxed, so that reads in other buckets do not carry its state.
+        let (found, row) = Box::pin(self.versions.find_chosen(at.bucket, at.key, at.id, fetch)).await?;
+        *chosen = row.map(|(row, ballot)| (BucketIndex::of(at.bucket).versioned(at.key).row(row), ballot));
+        Located::of_version(at, found)
+    }
+
+    /// Returns `None` if the bucket turns out to have versioning.
+    async fn locate_unversioned(
+        &self,
+        at: Addressed<'_>,
+        fetch: Fetch,
+        chosen: &mut Option<(Address, Stamp)>,
+    ) -> Result<Option<Located>, StoreError> {
+        let target = BucketIndex::of(at.bucket).object(at.key);
+        let failed = |error| match self.coordinator.is_corrupt_here(&target) {
+            true => StoreError::Unavailable(
+                "the object is corrupt on this node, and no intact replica responded".to_owned(),
+            ),
+            false => read_failed(error),
+        };
+        let found = self.coordinator.read(&target, fetch).await.map_err(failed)?;
+        self.buckets.check_gate(at.bucket, found.gate).await?;
+        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            return Ok(None);
+        }
+        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
+        *chosen = found.accepted.as_ref().map(|row| (target.address, row.ballot));
+        Located::of_object(at, found.accepted.and_then(live_object).filter(|_| is_null)).map(Some)
+    }
+}

@@ -1,0 +1,477 @@
+//! Objects: put, get and head.
+
+mod amend;
+mod annotation_rows;
+pub(crate) mod annotations;
+pub mod attributes;
+mod authenticated;
+pub(crate) mod beside;
+pub(crate) mod copy;
+pub(crate) mod delete;
+pub(crate) mod envelope;
+pub(crate) mod locate;
+mod modes;
+pub mod restore;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use futures_util::stream;
+use trellis_cluster::{Coordinator, LogUse, Target, Turns, object_row};
+use trellis_env::boxed;
+use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::checksum::Digests;
+use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::store::{ByteStream, Origin, PutObject};
+use trellis_spec::gate::Gate;
+use trellis_spec::register::{Accepted, Content, Fetch};
+use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row, RowKey, VersionId};
+use trellis_spec::version;
+use trellis_spec::version::lock::Lock;
+
+use crate::body::blocks_out::{PageReads, load_page, read_body};
+use crate::body::ingest::{Ingested, Owner, ingest};
+use crate::buckets::Buckets;
+use crate::buckets::quota::Quotas;
+use crate::commit::version::{Added, VersionCommit};
+use crate::commit::{Commit, CommitMode, Committed, Committer};
+use crate::common::cause::ChangeCause;
+use crate::common::ids::conditional_op;
+use crate::common::index::BucketIndex;
+use crate::common::support::{CoordinatorExt, deadline_for};
+use crate::encryption::secrets::EncryptionKeys;
+use crate::events::Notifier;
+use crate::versions::Versions;
+use annotation_rows::AnnotationRows;
+use authenticated::AuthenticatedBody;
+use envelope::{Envelope, Envelopes, Sealing};
+use locate::{Addressed, Located, with_version};
+
+/// To send so much takes a client longer than a look at the row.
+const WORTH_A_LOOK_BYTES: u64 = 4 << 20;
+
+/// One version of an object, opened for reading.
+pub struct OpenObject {
+    coordinator: Arc<Coordinator>,
+    info: ObjectInfo,
+    pub row: Object,
+    annotations: AnnotationRows,
+    pub key: Option<BodyKey>,
+    envelope: Option<Box<Envelope>>,
+    /// Known once the envelope has been verified.
+    stream: Option<StreamId>,
+    pages: PageReads,
+}
+
+impl OpenObject {
+    pub(crate) fn object_info(&self) -> &ObjectInfo {
+        &self.info
+    }
+
+    pub(crate) fn set_key(&mut self, key: BodyKey) -> Result<(), StoreError> {
+        self.stream = None;
+        let key = self.key.insert(key);
+        if let Some(envelope) = &self.envelope {
+            self.stream = Some(envelope.open(key, &self.row, &mut self.info)?);
+        }
+        Ok(())
+    }
+
+    pub fn bytes(self, range: Range<u64>) -> ByteStream {
+        match (self.key, self.envelope, self.stream) {
+            (Some(key), Some(envelope), Some(stream)) => AuthenticatedBody {
+                coordinator: self.coordinator,
+                key,
+                envelope,
+                stream,
+                body: self.row.body,
+                size: self.row.size,
+                reads: self.pages,
+            }
+            .read(range),
+            (Some(_), Some(_), None) => Box::pin(stream::iter([Err(envelope::altered())])),
+            (key, ..) => read_body(self.coordinator, self.pages, self.row.body, range, key),
+        }
+    }
+
+    /// Records the row that stores the object, if a chunk of it may have to be read again.
+    fn stored_at(mut self, row: impl FnOnce() -> Address) -> Self {
+        if let Some(envelope) = &mut self.envelope {
+            envelope.stored_at = Some(row());
+        }
+        self
+    }
+}
+
+/// The caller that creates an object, and the operation that it uses.
+#[derive(Clone, Copy)]
+pub struct Writer<'a> {
+    pub origin: &'a Origin,
+    pub cause: ChangeCause,
+}
+
+/// What has been stored for a new object, or will be, before its row is written.
+struct Destination {
+    owner: Owner,
+    has_annotations: bool,
+    /// The version whose body the object shares.
+    shares_body_of: Option<version::VersionId>,
+}
+
+impl Destination {
+    fn new(owner: Owner, has_annotations: bool) -> Self {
+        Destination {
+            owner,
+            has_annotations,
+            shares_body_of: None,
+        }
+    }
+
+    /// Whether any blocks or annotations refer to the owner.
+    fn is_referenced(&self, object: &Object) -> bool {
+        let has_own_blocks = !matches!(object.body, Body::Inline(_)) && self.shares_body_of.is_none();
+        has_own_blocks || self.has_annotations
+    }
+}
+
+/// Objects, with their tags, ACLs and annotations.
+pub struct Objects {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    pub encryption_keys: Arc<EncryptionKeys>,
+    pub(crate) envelopes: Arc<Envelopes>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) committer: Arc<Committer>,
+    pub(crate) notifier: Arc<Notifier>,
+    pub versions: Arc<Versions>,
+    /// Serialises this node's changes of each annotation, which would otherwise invalidate each other's ballots.
+    pub(crate) annotation_turns: Turns,
+}
+
+impl Objects {
+    /// The row for a body that was just stored in one piece. `row` is the key under which it will be written.
+    fn new_object(
+        &self,
+        row: &RowKey,
+        version: VersionId,
+        metadata: &Metadata,
+        (body, digests): (Body, &Digests),
+        sealing: Option<Sealing>,
+    ) -> Object {
+        let mut object = Object {
+            version,
+            modified_ms: self.coordinator.creation_ms(),
+            size: digests.size,
+            etag: digests.etag().as_str().to_owned(),
+            headers: attributes::to_headers(metadata),
+            body,
+        };
+        self.envelopes
+            .finish_object(row, &mut object, digests.object_checksum(), &[], sealing);
+        object
+    }
+
+    /// Opens the object that was read from the row with the key `row_key`.
+    fn open_row(&self, row_key: &RowKey, row: Object, parts: Vec<PartRef>, annotations: AnnotationRows) -> OpenObject {
+        OpenObject {
+            coordinator: Arc::clone(&self.coordinator),
+            info: self.envelopes.describe(&row, &parts),
+            envelope: self.envelopes.envelope(row_key, &row, parts),
+            row,
+            annotations,
+            key: None,
+            stream: None,
+            pages: PageReads::Quorum,
+        }
+    }
+
+    /// The owner of the blocks of an object that is about to be written, and has so many bytes.
+    pub(crate) async fn owner_of_new(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        size: Option<u64>,
+    ) -> Result<Owner, StoreError> {
+        let (index, version) = (BucketIndex::of(bucket), self.coordinator.fresh_version());
+        let row = match self.buckets.versioning(bucket).await? {
+            Some(_) => index.versioned(key).attempt_log(version),
+            None => index.object(key).address,
+        };
+        let until_us = self.coordinator.until_us(size);
+        Ok(Owner { row, version, until_us })
+    }
+
+    /// Writes an object that a client uploads in one request.
+    #[boxed]
+    pub async fn upload<'a>(
+        &'a self,
+        writer: Writer<'a>,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        put: PutObject,
+        body: Incoming,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.quotas
+            .refuse_over_quota(bucket, key, body.announced_size())
+            .await?;
+        let (size, limits) = (body.announced_size(), &self.coordinator.limits);
+        let mut owner = self.owner_of_new(bucket, key, size).await?;
+        // An inline body is written without a deadline.
+        if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
+            owner.until_us = deadline_for(&self.coordinator, &owner.row, size).await?;
+        }
+        self.put(writer, bucket, key, put, body, Destination::new(owner, false))
+            .await
+    }
+
+    /// Stores the body, then writes the row: the old object is there until the new one is.
+    async fn put(
+        &self,
+        writer: Writer<'_>,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        put: PutObject,
+        mut body: Incoming,
+        destination: Destination,
+    ) -> Result<ObjectInfo, StoreError> {
+        let owner = &destination.owner;
+        let is_quick = |bytes| bytes < WORTH_A_LOOK_BYTES;
+        if !put.condition.is_none() && !body.announced_size().is_some_and(is_quick) {
+            self.refuse_early(writer.origin, bucket, key, &put.condition).await?;
+        }
+        self.encryption_keys.admit_encrypted(&put.metadata).await?;
+        let stream = owner.version.0;
+        let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
+        let Ingested { body, digests } = ingest(&self.coordinator, owner, body).await?;
+        let row = Addressed::current(bucket, key).envelope_row();
+        let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), sealing);
+        let mut info = self
+            .write_object(writer, bucket, key, object, &put.condition, &destination)
+            .await?;
+        // The row may hold it encrypted.
+        info.checksum = info.checksum.or(digests.object_checksum());
+        Ok(info)
+    }
+
+    /// Refuses a write whose condition does not hold now, so that nobody sends a long body for nothing. Whether it holds when the
+    /// body is there, the write itself finds out.
+    async fn refuse_early(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        condition: &WriteCondition,
+    ) -> Result<(), StoreError> {
+        if self.buckets.versioning(bucket).await?.is_some() {
+            return Box::pin(self.refuse_version_early(origin, bucket, key, condition)).await;
+        }
+        let found = self
+            .coordinator
+            .read(&BucketIndex::of(bucket).object(key), Fetch::Head)
+            .await;
+        let Some(found) = found.ok().filter(|found| found.gate == Gate::Open) else {
+            return Ok(());
+        };
+        let current = found
+            .accepted
+            .and_then(|accepted| Some((accepted.op, live_object(accepted)?)));
+        let is_repeat = current.as_ref().is_some_and(|(op, object)| {
+            *op == conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
+        });
+        if is_repeat {
+            // What stands there is from an earlier attempt, which the client did not hear of.
+            return Ok(());
+        }
+        let etag = current.map(|(_, object)| self.envelopes.etags.decrypt(&object.etag));
+        Ok(condition.holds(etag.as_ref())?)
+    }
+
+    /// The same in a versioned bucket.
+    async fn refuse_version_early(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        condition: &WriteCondition,
+    ) -> Result<(), StoreError> {
+        let current = match self.locate(Addressed::current(bucket, key), Fetch::Head).await {
+            Ok(current) => current.object,
+            Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => return Ok(condition.holds(None)?),
+            Err(_) => return Ok(()),
+        };
+        let Err(unmet) = condition.holds(Some(&self.envelopes.etags.decrypt(&current.etag))) else {
+            return Ok(());
+        };
+        // The current version may be from an earlier attempt, whose response the client did not receive.
+        let op = conditional_op(&self.coordinator, origin, bucket, key, condition, &current.etag);
+        let row = Target::of(BucketIndex::of(bucket).versioned(key).row(version::RowId::Current));
+        match self.coordinator.read(&row, Fetch::Head).await {
+            Ok(found) if found.accepted.as_ref().is_none_or(|held| held.op != op) => Err(unmet.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Writes the row of an object whose body is stored.
+    async fn write_object(
+        &self,
+        Writer { origin, cause }: Writer<'_>,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        object: Object,
+        condition: &WriteCondition,
+        destination: &Destination,
+    ) -> Result<ObjectInfo, StoreError> {
+        let _admitted = self.quotas.admit(bucket, key, object.size).await?;
+        let op = if condition.is_none() {
+            self.coordinator.fresh_op()
+        } else {
+            conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
+        };
+        let refused = |current: Option<Etag>| match condition.holds(current.as_ref()) {
+            Err(unmet) => unmet.into(),
+            // The condition holds of what is there now: it failed on something in between.
+            Ok(()) => StoreError::PreconditionFailed,
+        };
+        let (info, owner) = (self.envelopes.describe(&object, &[]), &destination.owner);
+        let is_referenced = destination.is_referenced(&object);
+
+        if owner.row == BucketIndex::of(bucket).object(key).address {
+            // What refers to no block needs no limit: it may be tried again above a row that a wrong clock wrote.
+            let until_us = match &object.body {
+                Body::Inline(_) => u64::MAX,
+                Body::Blocks(_) | Body::Paged(_) => owner.until_us,
+            };
+            let commit = Commit {
+                bucket,
+                key,
+                op,
+                content: Content::Value(object_row(object.clone())),
+                cause,
+                mode: CommitMode::Request { condition, until_us },
+            };
+            match self.committer.commit(commit).await?.finish()? {
+                Committed::Done(None) => return Ok(info),
+                // What stands there may be from an earlier attempt of the same operation, with the same content.
+                Committed::Done(Some(accepted)) => {
+                    return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
+                }
+                Committed::Refused(current) => return Err(refused(current)),
+                // The references name the object's row as their owner, and would not keep a version alive.
+                Committed::Versioned if is_referenced => return Err(StoreError::OutcomeUnknown),
+                Committed::Versioned => {}
+            }
+        }
+
+        let own = is_referenced.then_some((object.version, LogUse::New));
+        let shared = destination
+            .shares_body_of
+            .map(|source| (object.body_owner(), LogUse::Shared(source)));
+        let commit = VersionCommit {
+            bucket,
+            key,
+            op,
+            object: Some(object),
+            cause,
+            condition: self.committer.version_condition(condition),
+            logs: own.into_iter().chain(shared).collect(),
+            until_us: owner.until_us,
+        };
+        match self.committer.add_version(commit).await? {
+            Added::Version(id) => Ok(with_version(info, Some((id, Lock::default())))),
+            Added::Refused(current) => Err(refused(current)),
+        }
+    }
+
+    /// Opens a version.
+    #[boxed]
+    pub async fn open<'a>(&'a self, at: Addressed<'a>) -> Result<OpenObject, StoreError> {
+        self.coordinator.note_operation();
+        let located = self.locate(at, Fetch::Full).await?;
+        self.open_located(at, located, PageReads::Quorum).await
+    }
+
+    async fn open_located(
+        &self,
+        at: Addressed<'_>,
+        located: Located,
+        pages: PageReads,
+    ) -> Result<OpenObject, StoreError> {
+        let (annotations, Located { object, version, .. }) = (AnnotationRows::of(at, &located), located);
+        let parts = parts_of(&self.coordinator, pages, &object).await?;
+        let open = self.open_row(&at.envelope_row(), object, parts, annotations);
+        let open = open.stored_at(|| at.row(version));
+        let info = with_version(open.info, version);
+        Ok(OpenObject { info, pages, ..open })
+    }
+
+    /// A version without its bytes.
+    #[boxed]
+    pub async fn head<'a>(&'a self, at: Addressed<'a>) -> Result<ObjectInfo, StoreError> {
+        self.describe(self.locate(at, Fetch::Head).await?).await
+    }
+
+    async fn describe(&self, Located { object, version, .. }: Located) -> Result<ObjectInfo, StoreError> {
+        let parts = parts_of(&self.coordinator, PageReads::Quorum, &object).await?;
+        Ok(with_version(self.envelopes.describe(&object, &parts), version))
+    }
+
+    /// The same as `head`, with the checksums that are stored encrypted, if the object's key is available.
+    #[boxed]
+    pub(crate) async fn head_with_key<'a>(
+        &'a self,
+        at: Addressed<'a>,
+        customer: Option<&CustomerKey>,
+    ) -> Result<ObjectInfo, StoreError> {
+        let located = self.locate(at, Fetch::Head).await?;
+        self.describe_with_key(at, located, customer, PageReads::Quorum).await
+    }
+
+    async fn describe_with_key(
+        &self,
+        at: Addressed<'_>,
+        Located { object, version, .. }: Located,
+        customer: Option<&CustomerKey>,
+        pages: PageReads,
+    ) -> Result<ObjectInfo, StoreError> {
+        let (row, parts) = (at.envelope_row(), parts_of(&self.coordinator, pages, &object).await?);
+        let info = self.envelopes.describe_with_key(&row, &object, parts, customer).await?;
+        Ok(with_version(info, version))
+    }
+}
+
+/// The parts of an object that was uploaded in parts: its entity tag tells.
+pub(crate) async fn parts_of(
+    coordinator: &Coordinator,
+    reads: PageReads,
+    object: &Object,
+) -> Result<Vec<PartRef>, StoreError> {
+    let pages = match &object.body {
+        Body::Paged(pages) if object.etag.contains('-') => pages,
+        Body::Paged(_) | Body::Inline(_) | Body::Blocks(_) => return Ok(Vec::new()),
+    };
+    let numbers = (0_u32..).take(pages.page_bytes.len());
+    let load = |number| load_page(coordinator, reads, Address::manifest(pages.manifest, number));
+    let pages = try_join_all(numbers.map(load)).await?;
+    Ok(pages.into_iter().flat_map(parts_in).collect())
+}
+
+/// The parts that a page of a manifest names.
+pub(crate) fn parts_in(page: Manifest) -> Vec<PartRef> {
+    match page {
+        Manifest::Blocks(_) => Vec::new(),
+        Manifest::Parts(parts) => parts,
+    }
+}
+
+fn live_object(accepted: Accepted<Row>) -> Option<Object> {
+    match accepted.content {
+        Content::Value(Row::Object(object)) => Some(object),
+        Content::Value(row) => row.object().cloned(),
+        Content::Tombstone => None,
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads of the current version in a bucket that allows [local reads](trellis_spec::local).
+
+use std::time::Duration;
+
+use trellis_cluster::{LocalRow, Replicas, Target, version_of};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::encryption::CustomerKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::reads::{Guarantee, Observed, SessionToken};
+use trellis_s3api::settings::Settings;
+use trellis_spec::local::{Mode, Token};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Address, Body};
+use trellis_spec::version::RowId;
+
+use super::locate::{Addressed, Located};
+use super::{Objects, OpenObject, live_object};
+use crate::body::blocks_out::PageReads;
+use crate::common::index::BucketIndex;
+use crate::common::session::{client_token, row_token};
+
+/// One read, and the settings that apply to it.
+#[derive(Clone, Copy)]
+struct ModalRead<'a> {
+    at: Addressed<'a>,
+    fetch: Fetch,
+    guarantee: Guarantee,
+    settings: &'a Settings,
+    /// The current row in a versioned bucket, and the object's row otherwise.
+    target: &'a Target,
+}
+
+/// Whether a quorum can be asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Connectivity {
+    Online,
+    Offline,
+}
+
+impl ModalRead<'_> {
+    /// The mode in which a single replica may serve the read, if there is one.
+    fn mode(self, connectivity: Connectivity) -> Option<Mode> {
+        let consistency = self.settings.consistency();
+        let is_extended = connectivity == Connectivity::Offline && consistency.offline_s > 0;
+        let bound_ms = u64::from(consistency.max_stale_s) * 1000;
+        let max_stale_ms = match is_extended {
+            true => consistency.offline_limit_ms(),
+            false => bound_ms,
+        };
+        Some(match self.guarantee {
+            _ if !consistency.allows_local_reads() => return None,
+            Guarantee::Linearizable => return None,
+            Guarantee::Bounded if is_extended => Mode::Offline { max_stale_ms },
+            Guarantee::Bounded => Mode::Bounded { max_stale_ms },
+            Guarantee::Session(token) => Mode::Session {
+                max_stale_ms: bound_ms,
+                token: row_token(&self.target.address, token),
+            },
+            Guarantee::ContentAddressed => match self.settings.content_addressing()?.allow_delete {
+                true => Mode::Immutable { max_stale_ms },
+                false => Mode::Immutable { max_stale_ms: u64::MAX },
+            },
+        })
+    }
+
+    /// The row that a report is about.
+    fn reported_row(self, is_legacy: bool) -> Address {
+        match is_legacy {
+            true => BucketIndex::of(self.at.bucket).object(self.at.key).address,
+            false => self.target.address.clone(),
+        }
+    }
+
+    /// The mode for a report about a legacy version, which has its own row and therefore its own tokens.
+    fn legacy_mode(self, mode: Mode) -> Mode {
+        match (mode, self.guarantee) {
+            (Mode::Session { max_stale_ms, .. }, Guarantee::Session(token)) => Mode::Session {
+                max_stale_ms,
+                token: row_token(&self.reported_row(true), token),
+            },
+            _ => mode,
+        }
+    }
+
+    fn observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<Located> {
+        // An offline read may return a value that is never chosen, and whose ballot then says nothing about later values.
+        let seen = report.accepted.as_ref().filter(|_| report.is_confirmed);
+        let token = client_token(&self.reported_row(is_legacy), Token::of::<_, NodeRules>(seen));
+        let result = match report.agrees {
+            Some(_) => {
+                let version = report.accepted.and_then(|row| match row.content {
+                    Content::Value(row) => version_of(row),
+                    Content::Tombstone => None,
+                });
+                Located::of_version(self.at, version)
+            }
+            None => Located::of_object(self.at, report.accepted.and_then(live_object)),
+        };
+        Observed {
+            result,
+            token,
+            staleness: Some(Duration::from_millis(report.staleness_ms.unwrap_or(u64::MAX))),
+        }
+    }
+}
+
+impl Objects {
+    /// Opens the current version.
+    #[boxed]
+    pub(crate) async fn open_with<'a>(
+        &'a self,
+        bucket: &'a BucketInfo,
+        key: &'a ObjectKey,
+        guarantee: Guarantee,
+    ) -> Observed<OpenObject> {
+        self.coordinator.note_operation();
+        let at = Addressed::current(bucket, key);
+        let observed = self.observe(at, Fetch::Full, guarantee).await;
+        let open = async { self.open_located(at, observed.result?, PageReads::Nearest).await };
+        Observed {
+            result: open.await,
+            token: observed.token,
+            staleness: observed.staleness,
+        }
+    }
+
+    /// The current version without its data.
+    #[boxed]
+    pub(crate) async fn head_with<'a>(
+        &'a self,
+        at: Addressed<'a>,
+        customer: Option<&'a CustomerKey>,
+        guarantee: Guarantee,
+    ) -> Observed<ObjectInfo> {
+        let observed = self.observe(at, Fetch::Head, guarantee).await;
+        let info = async {
+            self.describe_with_key(at, observed.result?, customer, PageReads::Nearest)
+                .await
+        };
+        Observed {
+            result: info.await,
+            token: observed.token,
+            staleness: observed.staleness,
+        }
+    }
+
+    async fn observe(&self, at: Addressed<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<Located> {
+        let (index, buckets) = (BucketIndex::of(at.bucket), &self.buckets);
+        let bucket = async {
+            Ok((
+                buckets.settings_of(at.bucket).await?,
+                buckets.versioning(at.bucket).await?,
+            ))
+        };
+        let (settings, target) = match bucket.await {
+            Ok((settings, Some(_))) => (settings, Target::of(index.versioned(at.key).row(RowId::Current))),
+            Ok((settings, None)) => (settings, index.object(at.key)),
+            Err(error) => return Observed::linearizable(Err(error)),
+        };
+        let read = ModalRead {
+            at,
+            fetch,
+            guarantee,
+            settings: &settings,
+            target: &target,
+        };
+        let local = self.read_local(read, Connectivity::Online).await;
+        if let Some(local) = local.filter(|local| !self.may_have_lost_blocks(read, local)) {
+            return local;
+        }
+        let is_unreached = |observed: &Observed<Located>| matches!(observed.result, Err(StoreError::Unavailable(_)));
+        let (quorum, offline) = (self.read_quorum(read), self.read_local(read, Connectivity::Offline));
+        Box::pin(
+            self.coordinator
+                .or_offline(&target.address, quorum, is_unreached, offline),
+        )
+        .await
+    }
+
+    async fn read_local(&self, read: ModalRead<'_>, connectivity: Connectivity) -> Option<Observed<Located>> {
+        let mode = read.mode(connectivity)?;
+        let replicas = match connectivity {
+            Connectivity::Online => Replicas::Nearest,
+            Connectivity::Offline => Replicas::Connected,
+        };
+        let modes = (mode, read.legacy_mode(mode));
+        let row = self.coordinator.read_local(read.target, read.fetch, modes, replicas);
+        Some(read.observed(row.await?))
+    }
+
+    /// Whether the object may have been replaced so long ago that a node with a full disk has collected its blocks.
+    fn may_have_lost_blocks(&self, read: ModalRead<'_>, local: &Observed<Located>) -> bool {
+        let grace = Duration::from_millis(self.coordinator.limits.collect_grace_full_ms);
+        let has_blocks = |located: &Located| !matches!(located.object.body, Body::Inline(_));
+        let is_permanent = (read.settings.content_addressing()).is_some_and(|addressing| !addressing.allow_delete);
+        local.staleness > Some(grace) && local.result.as_ref().is_ok_and(has_blocks) && !is_permanent
+    }
+
+    /// Reads linearizably, and confirms the row so that the next read can be local.
+    async fn read_quorum(&self, read: ModalRead<'_>) -> Observed<Located> {
+        let mut chosen = None;
+        let result = self.locate_chosen(read.at, read.fetch, &mut chosen).await;
+        let token = chosen.map_or(SessionToken::Quorum, |(row, ballot)| {
+            self.coordinator.confirm(&row, ballot, Replicas::Nearest);
+            client_token(&row, Token::Ballot(ballot))
+        });
+        Observed {
+            result,
+            token,
+            staleness: None,
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Checks that the objects in this node's partitions can still be read after a forced layout.
+//!
+//! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition. The audit
+//! starts from the rows of objects instead, and also finds lost parts and lost pages of manifests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_cluster::{Lost, RecoveryStage, Target, find_missing_keys};
+use trellis_env::boxed;
+use trellis_spec::layout::Partition;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{
+    Address, BlockName, BlockReference, Body, BucketId, Manifest, Object, Placement, Row, bucket_of, successor,
+};
+use trellis_spec::version::lock::Lock;
+
+use super::Reconciler;
+
+/// The tables of objects, including null versions, and of other versions.
+const TABLES: [&[u8]; 2] = [b"o", b"v"];
+const PAGE_ROWS: usize = 256;
+/// The number of objects, and of blocks of each, that are checked concurrently.
+const CONCURRENT_CHECKS: usize = 8;
+
+/// Something that an object needs.
+enum Needed {
+    Body(Body),
+    /// A part, or a page of a manifest.
+    Row(Address),
+}
+
+impl Reconciler {
+    /// Returns when no object in this node's partitions has lost data. Until then, the status lists those that have.
+    #[boxed]
+    pub(super) async fn audit(&self) {
+        let (coordinator, repairs) = (&*self.coordinator, self.coordinator.replica.repairs());
+        let partitions = coordinator.replica.partitions_of_rows();
+        repairs.recovery.begin(RecoveryStage::Audit, partitions.len());
+        // This comes first, because the transition moves the references to other nodes.
+        self.retry(|| find_missing_keys(coordinator)).await;
+        let mut losses = BTreeMap::new();
+        for partition in partitions {
+            self.until_synced(partition).await;
+            let lost = self.retry(|| self.audit_partition(partition)).await;
+            repairs.copies.note_unreadable(partition, &lost);
+            losses.insert(partition, lost);
+            repairs.recovery.step();
+        }
+        repairs.recovery.end();
+        loop {
+            let held = coordinator.replica.partitions_of_rows();
+            losses.retain(|partition, lost| !lost.is_empty() && held.contains(partition));
+            if losses.is_empty() {
+                return;
+            }
+            let interval = Duration::from_millis(coordinator.limits.collect_pause_ms);
+            coordinator.env.clock.sleep(interval).await;
+            for (partition, lost) in &mut losses {
+                *lost = self.retry(|| self.recheck(*partition, lost)).await;
+                repairs.copies.note_unreadable(*partition, lost);
+            }
+        }
+    }
+
+    /// Returns when this node has all rows of the partition, or is no longer one of its replicas.
+    async fn until_synced(&self, partition: Partition) {
+        let (coordinator, mut changes) = (&*self.coordinator, self.coordinator.layouts().changes());
+        let is_syncing = || {
+            let synced = coordinator.layouts().synced(partition, coordinator.me());
+            let is_held = coordinator.replica.partitions_of_rows().contains(&partition);
+            is_held && synced < coordinator.recovery.now().forced
+        };
+        while is_syncing() {
+            changes.changed().await;
+        }
+    }
+
+    /// Removes the objects that have been deleted, overwritten or healed.
+    #[boxed]
+    async fn recheck(&self, partition: Partition, before: &Lost) -> Result<Lost, String> {
+        let (mut lost, references) = (Lost::default(), Vec::from_iter(before.references().cloned()));
+        for reference in references {
+            if let Some(reference) = self.check_row(reference.owner).await? {
+                lost.add(&reference);
+            }
+        }
+        match lost.is_empty() && before.is_truncated() {
+            true => self.audit_partition(partition).await,
+            false => Ok(lost),
+        }
+    }
+
+    #[boxed]
+    async fn audit_partition(&self, partition: Partition) -> Result<Lost, String> {
+        let coordinator = &*self.coordinator;
+        let (mut lost, mut locked) = (Lost::default(), BTreeSet::<BucketId>::new());
+        for table in TABLES {
+            let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
+            while let Some(from) = next {
+                let page = coordinator.replica.look(partition, &from, &end, PAGE_ROWS);
+                let page = page.map_err(|error| error.to_string())?;
+                let mut objects = Vec::new();
+                for (key, cell) in page.cells {
+                    let key = coordinator.logical_key(partition, &key);
+                    let row = cell.accepted.as_ref().and_then(|held| held.content.live());
+                    let (Some(bucket), Some(row)) = (bucket_of(&key), row) else {
+                        continue;
+                    };
+                    let is_locked = row.version().is_some_and(|version| version.lock != Lock::default());
+                    if is_locked && locked.insert(bucket) {
+                        self.throttle(1).await;
+                        let restored = self.buckets.restore_object_lock(bucket).await;
+                        restored.map_err(|error| format!("cannot restore Object Lock: {error}"))?;
+                    }
+                    let placement = Placement::Index(bucket, 0);
+                    let object = row.object().filter(|object| !matches!(object.body, Body::Inline(_)));
+                    objects.extend(object.map(|object| (Address { placement, key }, object.clone())));
+                }
+                for chunk in objects.chunks(CONCURRENT_CHECKS) {
+                    let mut checks = Vec::new();
+                    for (address, object) in chunk {
+                        checks.push(self.check_local(address, object));
+                    }
+                    for checked in join_all(checks).await {
+                        checked?.iter().for_each(|reference| lost.add(reference));
+                    }
+                }
+                next = page.bound;
+                self.throttle(1).await;
+            }
+        }
+        Ok(lost)
+    }
+
+    /// The local row may be stale, so a loss is confirmed on a quorum.
+    async fn check_local(&self, address: &Address, object: &Object) -> Result<Option<BlockReference>, String> {
+        match self.first_missing(object).await? {
+            Some(_) => self.check_row(address.clone()).await,
+            None => Ok(None),
+        }
+    }
+
+    /// A reference to the first missing data of the object that a row has now.
+    #[boxed]
+    async fn check_row(&self, owner: Address) -> Result<Option<BlockReference>, String> {
+        let row = self.live_row(owner.clone()).await?;
+        let Some(object) = row.as_ref().and_then(Row::object) else {
+            return Ok(None);
+        };
+        Ok(self.first_missing(object).await?.map(|block| BlockReference {
+            block,
+            owner,
+            version: object.version,
+            until: 0,
+        }))
+    }
+
+    /// The hash of a block that no replica has, or of the key of a missing row.
+    #[boxed]
+    async fn first_missing(&self, object: &Object) -> Result<Option<BlockName>, String> {
+        let (coordinator, mut needed) = (&*self.coordinator, vec![Needed::Body(object.body.clone())]);
+        while let Some(next) = needed.pop() {
+            match next {
+                Needed::Body(Body::Inline(_)) => {}
+                Needed::Body(Body::Blocks(blocks)) => {
+                    for chunk in blocks.chunks(CONCURRENT_CHECKS) {
+                        self.throttle(chunk.len() as u64).await;
+                        let probes: Vec<_> = chunk.iter().map(|block| coordinator.has_block(*block)).collect();
+                        let found = join_all(probes).await;
+                        for (block, found) in chunk.iter().zip(found) {
+                            if !found.map_err(|error| error.to_string())? {
+                                return Ok(Some(block.name));
+                            }
+                        }
+                    }
+                }
+                Needed::Body(Body::Paged(pages)) => {
+                    let numbers = (0..).take(pages.page_bytes.len());
+                    needed.extend(numbers.map(|number| Needed::Row(Address::manifest(pages.manifest, number))));
+                }
+                Needed::Row(address) => match self.live_row(address.clone()).await? {
+                    Some(row) => needed.extend(needed_by(row)),
+                    None => return Ok(Some(BlockName::of(&address.key))),
+                },
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for the time that the rate limit of background work allots to this many requests.
+    async fn throttle(&self, requests: u64) {
+        let _turn = self.pace.lock().await;
+        self.coordinator.rest(requests).await;
+    }
+
+    async fn live_row(&self, address: Address) -> Result<Option<Row>, String> {
+        self.throttle(1).await;
+        let found = self.coordinator.read(&Target::of(address), Fetch::Head).await;
+        Ok(found.map_err(|error| error.to_string())?.into_live())
+    }
+}
+
+/// What a part or a page refers to.
+fn needed_by(row: Row) -> Vec<Needed> {
+    let listed = if let Row::Page(page) = row {
+        page.listed
+    } else if let Row::Manifest(listed) = row {
+        listed
+    } else {
+        return Vec::from_iter(row.part().map(|part| Needed::Body(part.body.clone())));
+    };
+    match listed {
+        Manifest::Blocks(blocks) => vec![Needed::Body(Body::Blocks(blocks))],
+        Manifest::Parts(parts) => parts.into_iter().map(|part| Needed::Row(part.part)).collect(),
+    }
+}

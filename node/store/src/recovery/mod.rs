@@ -1,0 +1,171 @@
+//! The worker that [reconciles](trellis_spec::recovery) all buckets after a forced layout, and then looks for lost data.
+
+mod audit;
+mod damage;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use trellis_cluster::shards::Survey;
+use trellis_cluster::{Coordinator, RecoveryRun, RecoveryStage, SINCE_ITEMS, may_store_format, recheck_missing_keys};
+use trellis_env::boxed;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::layout::LayoutVersion;
+use trellis_spec::row::{BucketId, BucketState};
+
+use crate::buckets::Buckets;
+use crate::common::support::{CoordinatorExt, system_table};
+
+const CONCURRENT_BUCKETS: usize = 16;
+/// The delay before a retry doubles up to this limit.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// Missing objects can stay missing indefinitely, so a recheck is followed by a pause of this many times its duration.
+const IDLE_PER_RECHECK: u32 = 4;
+
+/// Reconciles buckets.
+pub(crate) struct Reconciler {
+    coordinator: Arc<Coordinator>,
+    buckets: Arc<Buckets>,
+    /// Held while the audit waits, so that its concurrent checks share one rate limit.
+    pace: tokio::sync::Mutex<()>,
+}
+
+impl Reconciler {
+    pub fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
+        Reconciler {
+            coordinator,
+            buckets,
+            pace: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Runs until the node stops.
+    #[boxed]
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(
+            self.recover(),
+            self.watch_missing_keys(),
+            self.buckets.watch_paused_lifecycles()
+        );
+    }
+
+    /// Removes the records of missing objects once they are restored or deleted.
+    #[boxed]
+    async fn watch_missing_keys(&self) {
+        let coordinator = &*self.coordinator;
+        let mut changes = coordinator.layouts().changes();
+        while coordinator.recovery.now().forced == LayoutVersion::default() {
+            changes.changed().await;
+        }
+        let (clock, mut took) = (&coordinator.env.clock, Duration::ZERO);
+        loop {
+            let interval = Duration::from_millis(coordinator.limits.collect_pause_ms.max(1));
+            clock.sleep(interval.max(took * IDLE_PER_RECHECK)).await;
+            let started = clock.monotonic();
+            recheck_missing_keys(coordinator).await;
+            took = clock.monotonic().saturating_sub(started);
+        }
+    }
+
+    #[boxed]
+    async fn recover(&self) {
+        loop {
+            let run = self.coordinator.recovery.run();
+            tokio::select! {
+                biased;
+                () = self.until_superseded(run) => {}
+                () = self.work(run) => {}
+            }
+            self.coordinator.replica.repairs().recovery.end();
+        }
+    }
+
+    async fn until_superseded(&self, run: RecoveryRun) {
+        let recovery = &self.coordinator.recovery;
+        let (mut layouts, mut requests) = (self.coordinator.layouts().changes(), recovery.changes());
+        while recovery.run() == run {
+            tokio::select! {
+                biased;
+                () = layouts.changed() => {}
+                () = requests.changed() => {}
+            }
+        }
+    }
+
+    /// Returns only after it has changed the recorded progress.
+    #[boxed]
+    async fn work(&self, run: RecoveryRun) {
+        let coordinator = &*self.coordinator;
+        let is_fenced = coordinator.layouts().now().fenced().is_some();
+        if run.recovery.is_pending() && !is_fenced {
+            self.retry(|| self.reconcile_buckets()).await;
+            coordinator.recovery.finish(run, coordinator.until_us(None));
+            let layout = run.recovery.forced.0;
+            tracing::info!(
+                layout,
+                "reconciled all buckets after a forced layout; automatic deletion resumes"
+            );
+        } else if coordinator.recovery.needs_audit() && !is_fenced {
+            self.audit().await;
+            coordinator.recovery.finish_audit(run);
+        } else {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Repeats an attempt until it succeeds. The status shows the last error.
+    async fn retry<T, F: Future<Output = Result<T, String>>>(&self, attempt: impl Fn() -> F) -> T {
+        let mut delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms.max(1));
+        loop {
+            match attempt().await {
+                Ok(result) => return result,
+                Err(error) => {
+                    tracing::info!(error, "the recovery from a forced layout is delayed; retrying");
+                    self.coordinator.replica.repairs().recovery.failed(&error);
+                }
+            }
+            self.coordinator.env.clock.sleep(delay).await;
+            delay = (delay * 2).min(RETRY_DELAY_MAX);
+        }
+    }
+
+    /// A bucket that fails does not keep the others from being reconciled.
+    #[boxed]
+    async fn reconcile_buckets(&self) -> Result<(), String> {
+        let (coordinator, progress) = (&*self.coordinator, &self.coordinator.replica.repairs().recovery);
+        let may_be_rolled_back = coordinator.recovery.is_metadata_suspect();
+        let survey = match may_be_rolled_back {
+            true => Survey::read(coordinator).await.map_err(|error| error.to_string())?,
+            false => Survey::default(),
+        };
+        progress.begin(RecoveryStage::Buckets, 0);
+        let may_hide_items = may_be_rolled_back && may_store_format(coordinator, SINCE_ITEMS).await;
+        let ids = self.bucket_ids(&survey).await;
+        let ids = ids.map_err(|error| format!("cannot list the buckets: {error}"))?;
+        progress.begin(RecoveryStage::Buckets, ids.len());
+        let (survey, mut result) = (&survey, Ok(()));
+        let reconcile = |id: BucketId| async move { (id, self.buckets.reconcile(id, survey, may_hide_items).await) };
+        let mut attempts = stream::iter(ids).map(reconcile).buffer_unordered(CONCURRENT_BUCKETS);
+        while let Some((id, reconciled)) = attempts.next().await {
+            match reconciled {
+                Ok(()) => progress.step(),
+                Err(error) => result = Err(format!("bucket with ID {}: {error}", hex(&id.0))),
+            }
+        }
+        result?;
+        let recorded = damage::record_damage(coordinator).await;
+        recorded.map_err(|error| format!("cannot list the buckets: {error}"))
+    }
+
+    /// The buckets that have not been deleted, with or without a name, and those of which only fences are left.
+    async fn bucket_ids(&self, survey: &Survey) -> Result<BTreeSet<BucketId>, StoreError> {
+        let rows = system_table(&self.coordinator, b"b").await?;
+        let buckets = rows.iter().filter_map(|(_, row)| row.bucket());
+        let in_use = buckets.filter(|bucket| bucket.state != BucketState::Deleted);
+        Ok(in_use.map(|bucket| bucket.id).chain(survey.split_buckets()).collect())
+    }
+}

@@ -1,0 +1,81 @@
+//! Reduces a listing of versions to the two versions of each key that a restore needs.
+
+use std::ops::Bound;
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::scan::Page;
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
+
+use crate::ClusterStore;
+
+/// The maximum number of versions in a page. It is small in unit tests, so that few writes span several pages.
+const PAGE_VERSIONS: usize = if cfg!(test) { 8 } else { 1000 };
+
+/// A key now and at an earlier time. Either version can be a delete marker.
+pub(super) struct KeyHistory {
+    pub(super) current: ListedVersion,
+    /// The newest existing version that was written at or before that time.
+    pub(super) earlier: Option<ListedVersion>,
+}
+
+/// Lists one page of versions, and returns the keys whose version at the time `to` it determines.
+pub(super) async fn scan(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    prefix: &str,
+    from: VersionBound,
+    to: Timestamp,
+) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
+    let mut keys = Vec::new();
+    if let VersionBound::After(key, _) = &from {
+        // The previous page ended within this key, and had only versions that are too new.
+        let current = current_version(store, bucket, prefix, key).await?;
+        keys.extend(current.map(|current| KeyHistory { current, earlier: None }));
+    }
+    let scan = VersionScan {
+        prefix: prefix.to_owned(),
+        from,
+        limit: PAGE_VERSIONS,
+    };
+    let Page { entries, mut resume } = store.scan_versions(bucket, scan).await?;
+    for version in entries {
+        let earlier = (version.modified <= to).then(|| version.clone());
+        match keys.last_mut().filter(|last| last.current.key == version.key) {
+            Some(last) => last.earlier = last.earlier.take().or(earlier),
+            None => keys.push(KeyHistory {
+                current: version,
+                earlier,
+            }),
+        }
+    }
+    if let Some(VersionBound::After(key, _)) = &resume
+        && let Some(last) = keys.last().filter(|last| last.current.key.as_str() == key)
+    {
+        match last.earlier {
+            // The key's older versions are irrelevant.
+            Some(_) => resume = Some(VersionBound::Key(Bound::Excluded(key.clone()))),
+            None => drop(keys.pop()),
+        }
+    }
+    Ok(Page { entries: keys, resume })
+}
+
+async fn current_version(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    prefix: &str,
+    key: &str,
+) -> Result<Option<ListedVersion>, StoreError> {
+    let mut from = VersionBound::Key(Bound::Included(key.to_owned()));
+    loop {
+        let (prefix, limit) = (prefix.to_owned(), 1);
+        let page = store.scan_versions(bucket, VersionScan { prefix, from, limit }).await?;
+        match (page.entries.into_iter().next(), page.resume) {
+            (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),
+            (first, _) => return Ok(first.filter(|first| first.key.as_str() == key)),
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Point-in-time restore: makes the objects of an earlier time current again, one page of keys per request.
+//!
+//! A restore only adds versions and delete markers, so it is safe to interrupt, and a later restore can undo it. It keeps no
+//! state on the node. Keys that are already restored are recognised by comparing their versions.
+
+pub mod cursor;
+mod history;
+mod report;
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use futures_util::future::{ready, try_join};
+use futures_util::{StreamExt, stream};
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Lock;
+use trellis_s3api::object::version::VERSION_ID;
+use trellis_s3api::object::{Etag, KEY_MAX_BYTES, ObjectInfo, Timestamp};
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::lifecycle::{Lifecycle, Subject};
+use trellis_s3api::store::annotations::{ANNOTATIONS_MAX, AnnotationName, AnnotationScan};
+use trellis_s3api::store::versions::{ListedVersion, ObjectVersion, VersionBound};
+use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_s3api::tags::Tags;
+
+use crate::ClusterStore;
+use crate::buckets::versioning::VersionedBucket;
+use crate::common::support::CoordinatorExt;
+use cursor::Cursor;
+use history::KeyHistory;
+use report::Change;
+pub use report::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
+
+/// The number of keys that are compared and written concurrently.
+const CONCURRENT_KEYS: usize = 32;
+/// A page starts no further key after this time, so that it ends before the client's timeout even if replicas are slow.
+const PAGE_TIME_LIMIT: Duration = Duration::from_secs(2);
+
+impl ClusterStore {
+    /// Restores, or only previews, one page of keys. A key that fails is reported in the page and does not stop the others.
+    #[boxed]
+    pub async fn restore_page(&self, bucket: &BucketInfo, request: &RestoreRequest) -> Result<RestorePage, StoreError> {
+        let now = Timestamp::from_ms(self.coordinator.now_ms());
+        let Cursor { started, from } = match &request.cursor {
+            Some(text) => Cursor::parse(text)?,
+            None => Cursor::first(now),
+        };
+        if request.to_ms > started.ms() {
+            let message = "the time to restore to is in the future; specify a time in the past";
+            return Err(StoreError::InvalidRequest(message.to_owned()));
+        }
+        if request.prefix.len() > KEY_MAX_BYTES {
+            let message = format!("the prefix is longer than a key can be ({KEY_MAX_BYTES} bytes)");
+            return Err(StoreError::InvalidRequest(message));
+        }
+        require_enabled(bucket, self.buckets.versioning_now(bucket).await?)?;
+        let settings = self.settings_now(bucket).await?;
+        let restore = Restore {
+            store: self,
+            bucket,
+            request,
+            started,
+            lifecycle: settings.get(Setting::Lifecycle).and_then(Lifecycle::parse),
+        };
+        restore.page(from).await
+    }
+}
+
+/// While versioning is suspended, a write would replace the null version.
+fn require_enabled(bucket: &BucketInfo, state: Option<VersionedBucket>) -> Result<(), StoreError> {
+    let name = &bucket.name;
+    let enable = format!("`trellis bucket versioning {name} enable`");
+    Err(StoreError::InvalidBucketState(match state {
+        Some(state) if !state.is_suspended() => return Ok(()),
+        Some(_) => format!(
+            "versioning is suspended in bucket {name}, so a restore would overwrite objects permanently; run {enable} first"
+        ),
+        None => format!(
+            "bucket {name} has never had versioning, so it has no earlier versions; to keep them from now on, run {enable}"
+        ),
+    }))
+}
+
+/// Why a key was not restored.
+enum KeyFailure {
+    /// A client wrote or deleted the key after the restore started.
+    Modified,
+    Store(StoreError),
+}
+
+impl From<StoreError> for KeyFailure {
+    fn from(error: StoreError) -> Self {
+        // `NoSuchKey` is the result of `If-Match` on a deleted key.
+        match matches!(error, StoreError::PreconditionFailed | StoreError::NoSuchKey) {
+            true => KeyFailure::Modified,
+            false => KeyFailure::Store(error),
+        }
+    }
+}
+
+/// One request of a restore.
+struct Restore<'a> {
+    store: &'a ClusterStore,
+    bucket: &'a BucketInfo,
+    request: &'a RestoreRequest,
+    /// The time of the first request.
+    started: Timestamp,
+    lifecycle: Option<Lifecycle>,
+}
+
+/// The effect of a restore on one key.
+struct Outcome {
+    change: Change,
+    bytes: u64,
+    expiry: Option<RestoreExpiry>,
+}
+
+impl Restore<'_> {
+    async fn page(&self, from: VersionBound) -> Result<RestorePage, StoreError> {
+        let (prefix, to) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
+        let listed = history::scan(self.store, self.bucket, prefix, from, to).await?;
+        let keys = &listed.entries;
+
+        let clock = &self.store.coordinator.env.clock;
+        let deadline = clock.monotonic() + PAGE_TIME_LIMIT;
+        let outcomes: Vec<_> = stream::iter(0..keys.len())
+            .take_while(|index| ready(*index == 0 || clock.monotonic() < deadline))
+            .map(|index| self.restore_key(&keys[index]))
+            .buffered(CONCURRENT_KEYS)
+            .collect()
+            .await;
+
+        let next = match keys.get(outcomes.len()) {
+            Some(skipped) => Some(VersionBound::Key(Bound::Included(skipped.current.key.to_string()))),
+            None => listed.resume,
+        };
+        let started = self.started;
+        let mut page = RestorePage {
+            cursor: next.map(|from| Cursor { started, from }.to_string()),
+            ..RestorePage::default()
+        };
+        for (history, outcome) in keys.iter().zip(outcomes) {
+            let key = &history.current.key;
+            match outcome {
+                Ok(Some(Outcome { change, bytes, expiry })) => {
+                    page.totals.record(change, key, bytes);
+                    if let Some(expiry) = expiry {
+                        page.totals.record_expiry(expiry);
+                    }
+                }
+                Ok(None) => {}
+                Err(KeyFailure::Modified) => page.failures.push(RestoreFailure::modified(key)),
+                Err(KeyFailure::Store(error)) => page.failures.push(RestoreFailure::new(key, &error)),
+            }
+        }
+        Ok(page)
+    }
+
+    /// Returns `None` if the key had no object then and has none now.
+    async fn restore_key(&self, history: &KeyHistory) -> Result<Option<Outcome>, KeyFailure> {
+        let KeyHistory { current, earlier } = history;
+        let source = earlier.as_ref().filter(|earlier| earlier.object.is_some());
+        let (change, object) = match (&current.object, source.and_then(|source| source.object.as_ref())) {
+            (None, None) => return Ok(None),
+            (None, Some(then)) => (Change::Undelete, then),
+            (Some(now), None) if self.request.keep_newer => (Change::Keep, now),
+            (Some(now), None) => (Change::Hide, now),
+            (Some(_), Some(then)) if self.is_restored(history).await? => (Change::Unchanged, then),
+            (Some(_), Some(then)) => (Change::RollBack, then),
+        };
+        if !self.request.dry_run && !matches!(change, Change::Keep | Change::Unchanged) {
+            self.write(current, source).await?;
+        }
+        let now = Timestamp::from_ms(self.store.coordinator.now_ms());
+        let expiry = match (change, source) {
+            (Change::Keep | Change::Unchanged, _) => self.expiry(current, current.modified, now).await,
+            (Change::RollBack | Change::Undelete, Some(source)) => self.expiry(source, now, now).await,
+            (Change::Hide, _) | (_, None) => None,
+        };
+        let bytes = object.size;
+        Ok(Some(Outcome { change, bytes, expiry }))
+    }
+
+    /// The rule that will expire a current object with the content and tags of `version`, if it was written at `modified`.
+    async fn expiry(&self, version: &ListedVersion, modified: Timestamp, now: Timestamp) -> Option<RestoreExpiry> {
+        let lifecycle = self.lifecycle.as_ref()?;
+        // A warning must not keep a key from being restored, so rules that filter by tags are skipped if this read fails.
+        let info = match lifecycle.needs_tags() {
+            true => self.store.head_version(self.bucket, address(version), None).await.ok(),
+            false => None,
+        };
+        let subject = Subject::Object {
+            key: version.key.as_str(),
+            size: version.object.as_ref()?.size,
+            modified,
+            tags: &info.map(|info| Tags::of(&info.metadata)).unwrap_or_default(),
+        };
+        let (time, rule) = lifecycle.end(subject, self.store.lifecycle.day_ms)?;
+        Some(RestoreExpiry {
+            rule: rule.id.clone(),
+            objects: 1,
+            first_ms: time.max(now).ms(),
+        })
+    }
+
+    /// Replaces `current` with a copy of `source`, or else with a delete marker.
+    async fn write(&self, current: &ListedVersion, source: Option<&ListedVersion>) -> Result<(), KeyFailure> {
+        let Restore { store, bucket, .. } = *self;
+        // The time reveals changes before the listing, and the condition reveals changes after it.
+        if current.modified > self.started {
+            return Err(KeyFailure::Modified);
+        }
+        let etag = current.object.as_ref().map(|object| object.etag.clone());
+        let condition = etag.map_or_else(WriteCondition::create, WriteCondition::replace);
+        require_enabled(bucket, store.buckets.versioning(bucket).await?)?;
+        let origin = Origin {
+            caller: bucket.owner.clone(),
+            invocation: None,
+        };
+        match source.map(address) {
+            Some(source) => drop(store.restore_version(&origin, bucket, source, condition).await?),
+            None => store.delete_object(&origin, bucket, &current.key, condition).await?,
+        }
+        Ok(())
+    }
+
+    /// Whether the current version is the earlier one, or a copy of it. An equal ETag is not enough: an object that is copied
+    /// onto itself can get other metadata or another encryption key.
+    async fn is_restored(&self, history: &KeyHistory) -> Result<bool, StoreError> {
+        let (current, Some(earlier)) = (&history.current, &history.earlier) else {
+            return Ok(false);
+        };
+        if current.version == earlier.version {
+            return Ok(true);
+        }
+        let [now, then] = [current, earlier].map(|version| version.object.as_ref().map(|object| &object.etag));
+        if now != then {
+            return Ok(false);
+        }
+        let (now, then) = try_join(self.contents(address(current)), self.contents(address(earlier))).await?;
+        Ok(now == then)
+    }
+
+    /// Everything that a restored version has in common with its source.
+    async fn contents(
+        &self,
+        version: ObjectVersion<'_>,
+    ) -> Result<(ObjectInfo, Vec<(AnnotationName, Etag)>), StoreError> {
+        let mut info = self.store.head_version(self.bucket, version, None).await?;
+        info.modified = Timestamp::from_ms(0);
+        info.metadata.beside.remove(VERSION_ID);
+        Lock::take(&mut info.metadata);
+
+        let (mut annotations, mut after) = (Vec::new(), None);
+        loop {
+            let scan = AnnotationScan {
+                prefix: String::new(),
+                after,
+                limit: ANNOTATIONS_MAX,
+            };
+            let page = self.store.list_version_annotations(self.bucket, version, scan).await?;
+            annotations.extend(page.entries.into_iter().map(|entry| (entry.name, entry.info.etag)));
+            after = page.resume;
+            if after.is_none() {
+                return Ok((info, annotations));
+            }
+        }
+    }
+}
+
+fn address(listed: &ListedVersion) -> ObjectVersion<'_> {
+    ObjectVersion {
+        key: &listed.key,
+        version: &listed.version,
+    }
+}

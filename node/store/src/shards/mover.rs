@@ -1,0 +1,142 @@
+//! Drives a move through its stages. The map records all progress that matters, so any node can take over at any time.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use trellis_cluster::shards::{Pass, ShardClient};
+use trellis_cluster::{Amount, ClusterError, Gatekeeper, Worker};
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::object::hex;
+use trellis_spec::shard::{Change, Move, MoverStep, Overlap, ShardMap, Stage};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::usage::Usage;
+
+use super::{ShardError, Sharding};
+use crate::common::support::CoordinatorExt;
+
+/// A move whose destination cannot be reached is abandoned when it is this many intervals old.
+const ABANDON_AFTER_INTERVALS: u64 = 30;
+/// The number of times that the mover checks whether departed rows are removed, before it turns to other buckets.
+const REMOVAL_CHECKS: usize = 240;
+
+/// How a move ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Moved,
+    Abandoned,
+}
+
+impl Sharding {
+    /// Finishes the move of a map, if it has one, and returns the resulting map.
+    #[boxed]
+    pub(super) async fn drive(&self, mut map: ShardMap) -> Result<(ShardMap, Outcome), ShardError> {
+        let (env, workers) = (&self.coordinator.env, self.coordinator.worker_progress());
+        let mut outcome = Outcome::Moved;
+        let Some(moving) = map.moving() else {
+            return Ok((map, outcome));
+        };
+        workers.begin(env, Worker::Sharding, moving.bytes.div_ceil(1 << 20));
+        while let Some(moving) = map.moving().cloned() {
+            let (bucket, from) = (hex(&map.bucket().0), String::from_utf8_lossy(&moving.keys.from));
+            tracing::info!(bucket, ?from, stage = ?moving.stage, bytes = moving.bytes, "moving a range between shards");
+            if moving.stage == Stage::Abandoned {
+                outcome = Outcome::Abandoned;
+            }
+            map = self.advance(&map, &moving).await.inspect_err(|error| {
+                workers.failed(env, Worker::Sharding, error);
+                workers.end(env, Worker::Sharding);
+            })?;
+        }
+        workers.end(env, Worker::Sharding);
+        Ok((map, outcome))
+    }
+
+    /// Completes the current stage, and returns the map of the next one.
+    #[boxed]
+    pub async fn advance(&self, map: &ShardMap, moving: &Move) -> Result<ShardMap, ShardError> {
+        let recovery = self.coordinator.recovery.now();
+        let change = self.run_stage(map, moving).await;
+        if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) {
+            // A forced layout may have lost the copies.
+            return Err(ClusterError::Unreached.into());
+        }
+        if change == Err(ClusterError::Gated) {
+            // This reopens the gates if a deletion was abandoned.
+            self.buckets.behind_gate(map.bucket()).await;
+        }
+        self.change(map, change?).await
+    }
+
+    /// Runs the steps of the current stage, and returns the change that ends it.
+    async fn run_stage(&self, map: &ShardMap, moving: &Move) -> Result<Change, ClusterError> {
+        let client = ShardClient::new(&self.coordinator, map);
+        let (mut floor, mut range) = (Stamp::ZERO, Usage::default());
+        for step in moving.stage.steps::<NodeRules>() {
+            let result = match step {
+                MoverStep::FenceDestination => client.fence(moving.destination).await.map(drop),
+                MoverStep::FenceSource => client.fence(moving.source).await.map(|highest| floor = highest),
+                MoverStep::Precopy => self.precopy(client, moving).await,
+                MoverStep::Transfer => (client.transfer(moving, Pass::Final, &|_| {}).await).map(|usage| range = usage),
+                MoverStep::AwaitRemoval => self.await_removal(client, moving).await,
+            };
+            match result {
+                Ok(()) => {}
+                Err(error) if map.can_abandon::<NodeRules>() && self.is_hopeless(moving, step, error) => {
+                    let bucket = hex(&map.bucket().0);
+                    tracing::warn!(bucket, %error, "abandoning the move of a range; it stays in its shard");
+                    return Ok(Change::Abandon);
+                }
+                // The source serves the range, so the next move need not wait for a destination that has failed.
+                Err(_) if moving.stage == Stage::Abandoned && step != MoverStep::FenceSource => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(match moving.stage {
+            Stage::Copying => Change::Join(floor),
+            Stage::Joint => Change::Commit(self.overlap_of_source(moving, range).await),
+            Stage::Moved | Stage::Abandoned => Change::Finish,
+        })
+    }
+
+    fn is_hopeless(&self, moving: &Move, step: MoverStep, error: ClusterError) -> bool {
+        let age_ms = self.coordinator.now_ms().saturating_sub(moving.started_ms);
+        let is_old = age_ms / ABANDON_AFTER_INTERVALS > self.coordinator.limits.shard_interval_ms;
+        error == ClusterError::Full || (step == MoverStep::FenceDestination && is_old)
+    }
+
+    async fn precopy(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
+        let (workers, copied) = (self.coordinator.worker_progress(), AtomicU64::new(0));
+        let progress = |amount: Amount| {
+            workers.did(Worker::Sharding, amount);
+            let before = copied.fetch_add(amount.bytes, Ordering::Relaxed);
+            let [from, to] = [before, before + amount.bytes].map(|bytes| bytes.min(moving.bytes).div_ceil(1 << 20));
+            (from..to).for_each(|_| workers.step(Worker::Sharding));
+        };
+        client.transfer(moving, Pass::Precopy, &progress).await.map(drop)
+    }
+
+    async fn await_removal(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
+        let pause = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        for _ in 0..REMOVAL_CHECKS {
+            if client.is_clean(moving.source).await? && client.is_clean(moving.destination).await? {
+                return Ok(());
+            }
+            self.coordinator.env.clock.sleep(pause).await;
+        }
+        Err(ClusterError::Unreached)
+    }
+
+    async fn overlap_of_source(&self, moving: &Move, range: Usage) -> Option<Overlap> {
+        let shard = moving.source;
+        let all = self.coordinator.usage_of_shards(&[shard]).await.remove(&shard);
+        let all = all.unwrap_or_default();
+        let rest = Usage {
+            objects: all.objects.saturating_sub(range.objects),
+            bytes: all.bytes.saturating_sub(range.bytes),
+            uploads: all.uploads.saturating_sub(range.uploads),
+            is_exact: false,
+        };
+        Some(Overlap { shard, range, rest })
+    }
+}

@@ -1,0 +1,225 @@
+//! The background worker that balances buckets. A bucket is planned by a replica of the partition that its ID hashes to.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use trellis_cluster::shards::{LocalBucket, ShardClient, local_buckets, remove_departed_rows, requested_moves};
+use trellis_cluster::{SINCE_SHARDS, Worker, is_format_harmless};
+use trellis_env::boxed;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::hex;
+use trellis_spec::layout::Layout;
+use trellis_spec::row::BucketId;
+use trellis_spec::shard::{Shard, ShardId, ShardMap, Stage};
+
+use super::mover::Outcome;
+use super::plan::{self, Plan, ShardLoad};
+use super::{ShardError, Sharding, loads};
+use crate::common::support::CoordinatorExt;
+
+/// The growth of a shard is extrapolated over this many intervals.
+const HORIZON_INTERVALS: u32 = 30;
+/// A shard is not merged during this many intervals after its creation, so that it can fill.
+const NEW_FOR_INTERVALS: u64 = 180;
+/// The number of intervals without planning after a move was abandoned or turned out to be impossible.
+const BACKOFF_INTERVALS: u32 = 30;
+/// Another replica takes over a move that has made no visible progress for this many intervals.
+const STALLED_INTERVALS: u32 = 6;
+/// The number of moves that one bucket gets before the worker turns to the next one.
+const MOVES_PER_ROUND_MAX: usize = 8;
+
+/// What the worker remembers about a bucket. All times are monotonic.
+#[derive(Default)]
+struct History {
+    is_deleted: bool,
+    /// No move is planned before this time.
+    backoff_until: Duration,
+    /// The time of the last measurement, and the size that each version of a shard had then.
+    measured_at: Duration,
+    sizes: BTreeMap<(ShardId, u64), u64>,
+    /// The map version and the destination's size when another node's move last made progress, and the time of that.
+    progress: Option<((u64, Option<u64>), Duration)>,
+}
+
+/// A move that the planner has started.
+struct Started {
+    map: ShardMap,
+    /// Whether it only redirects appends, so that its effect shows in later rounds.
+    is_tail: bool,
+}
+
+impl Sharding {
+    #[boxed]
+    pub async fn run(self: Arc<Self>) {
+        join(remove_departed_rows(&self.coordinator), self.run_rounds()).await;
+    }
+
+    async fn run_rounds(&self) {
+        let (mut requests, mut histories) = (requested_moves(&self.coordinator), BTreeMap::<BucketId, History>::new());
+        loop {
+            let _ = self.coordinator.env.timeout(self.interval(), requests.changed()).await;
+            self.coordinator.pause_until_reconciled(Worker::Sharding).await;
+            let known = self.coordinator.layouts().now();
+            let can_spread = !known.peer.knowledge.newest().is_none_or(plan::is_fully_replicated);
+            let min_bytes = can_spread.then_some(self.coordinator.limits.shard_min_imbalance_bytes);
+            let mut previous = std::mem::take(&mut histories);
+            for bucket in local_buckets(&self.coordinator, min_bytes) {
+                let mut history = previous.remove(&bucket.id).unwrap_or_default();
+                match self.maintain(bucket, &mut history).await {
+                    Ok(()) | Err(ShardError::Moving) => {}
+                    // An ID that was found by its size alone can also be a shard whose fence has not arrived yet.
+                    Err(ShardError::Store(StoreError::NoSuchBucket)) => history.is_deleted = true,
+                    Err(error) => {
+                        let bucket = hex(&bucket.id.0);
+                        tracing::info!(bucket, %error, "cannot balance the shards of a bucket; retrying");
+                    }
+                }
+                histories.insert(bucket.id, history);
+            }
+        }
+    }
+
+    #[boxed]
+    async fn maintain(&self, bucket: LocalBucket, history: &mut History) -> Result<(), ShardError> {
+        if history.is_deleted {
+            return Ok(());
+        }
+        let mut map = self.buckets.active_shard_map(bucket.id).await?;
+        if !bucket.is_planner {
+            if self.is_stalled(&map, history).await {
+                self.drive(map).await?;
+            }
+            return Ok(());
+        }
+        let mut is_tail = false;
+        for _ in 0..MOVES_PER_ROUND_MAX {
+            let outcome;
+            (map, outcome) = self.drive(map).await?;
+            if outcome == Outcome::Abandoned {
+                self.back_off(history);
+            }
+            if self.now() < history.backoff_until || !self.is_cluster_ready().await {
+                break;
+            }
+            let layout = self.layout()?;
+            let loads = self.measure(&layout, &map, history).await?;
+            let (min_bytes, random) = (
+                self.coordinator.limits.shard_min_imbalance_bytes,
+                self.coordinator.env.random_u64(),
+            );
+            let Some(plan) = plan::next_move(&layout, &loads, min_bytes, random).filter(|_| !is_tail) else {
+                break;
+            };
+            match self.start(&layout, &map, &loads, plan).await {
+                Ok(Some(started)) => (map, is_tail) = (started.map, started.is_tail),
+                Ok(None) | Err(ShardError::TooManyShards) => self.back_off(history),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sizes are unreliable during a layout transition, and earlier versions cannot serve shards.
+    async fn is_cluster_ready(&self) -> bool {
+        let known = self.coordinator.layouts().now();
+        let knowledge = &known.peer.knowledge;
+        let mut partitions = knowledge.newest().into_iter().flat_map(Layout::row_partitions);
+        let is_stable = partitions.all(|partition| knowledge.view(partition).lo == knowledge.view(partition).hi);
+        is_stable && is_format_harmless(&self.coordinator, SINCE_SHARDS).await
+    }
+
+    async fn measure(
+        &self,
+        layout: &Layout,
+        map: &ShardMap,
+        history: &mut History,
+    ) -> Result<Vec<ShardLoad>, ShardError> {
+        let sizes = ShardClient::new(&self.coordinator, map).sizes().await?;
+        let (mut loads, now, interval) = (loads(layout, map, &sizes), self.now(), self.interval());
+        let elapsed = now.saturating_sub(history.measured_at).max(interval / 2);
+        let scale = (interval * HORIZON_INTERVALS).div_duration_f64(elapsed);
+        let new_for_ms = self
+            .coordinator
+            .limits
+            .shard_interval_ms
+            .saturating_mul(NEW_FOR_INTERVALS);
+        let key = |shard: &Shard| (shard.id, shard.version);
+        for (load, shard) in loads.iter_mut().zip(map.shards()) {
+            let before = history.sizes.get(&key(shard)).copied().unwrap_or(load.bytes);
+            load.growth = (load.bytes.saturating_sub(before) as f64 * scale) as u64;
+            load.is_new = self.coordinator.now_ms() < shard.created_ms.saturating_add(new_for_ms);
+        }
+        history.measured_at = now;
+        history.sizes = map.shards().iter().map(key).zip(sizes).collect();
+        Ok(loads)
+    }
+
+    /// Returns `None` if the shard cannot be cut anywhere near the planned size, because few keys have most of its rows.
+    async fn start(
+        &self,
+        layout: &Layout,
+        map: &ShardMap,
+        loads: &[ShardLoad],
+        plan: Plan,
+    ) -> Result<Option<Started>, ShardError> {
+        let (index, partition, permille) = match plan {
+            Plan::Merge { index } => {
+                let map = self.start_merge(map, index, loads[index].bytes).await?;
+                return Ok(Some(Started { map, is_tail: false }));
+            }
+            Plan::Move {
+                index,
+                partition,
+                permille,
+            } => (index, partition, permille),
+        };
+        let bytes = |permille: u16| (u128::from(loads[index].bytes) * u128::from(permille) / 1000) as u64;
+        let (is_growing, is_whole) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);
+        let cut = match is_growing || !is_whole {
+            true => ShardClient::new(&self.coordinator, map).cut(index, permille).await?,
+            false => None,
+        };
+        let tail = cut.as_ref().and_then(|cut| cut.tail.clone()).filter(|_| is_growing);
+        let is_tail = tail.is_some();
+        let (from, bytes) = match (tail, cut) {
+            (Some(tail), _) => (tail, 0),
+            _ if is_whole => (map.span(index).from, bytes(permille)),
+            (None, Some(cut)) if cut.upper_permille.abs_diff(permille) <= permille / 2 => {
+                (cut.key, bytes(cut.upper_permille))
+            }
+            (None, _) => return Ok(None),
+        };
+        let map = self.start_split(map, from, (layout, partition), bytes).await?;
+        Ok(Some(Started { map, is_tail }))
+    }
+
+    /// Whether the planner has a move that makes no progress, for example because its peers no longer trust it.
+    async fn is_stalled(&self, map: &ShardMap, history: &mut History) -> bool {
+        let Some(moving) = map.moving() else { return false };
+        let size = ShardClient::new(&self.coordinator, map).size(moving.destination).await;
+        // After the first stage, only clients change the destination's size.
+        let size = size.ok().filter(|_| moving.stage == Stage::Copying);
+        let (progress, now) = ((map.version(), size), self.now());
+        match history.progress {
+            Some((last, since)) if last == progress => now.saturating_sub(since) >= self.interval() * STALLED_INTERVALS,
+            Some(_) | None => {
+                history.progress = Some((progress, now));
+                false
+            }
+        }
+    }
+
+    fn back_off(&self, history: &mut History) {
+        history.backoff_until = self.now() + self.interval() * BACKOFF_INTERVALS;
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.coordinator.limits.shard_interval_ms)
+    }
+
+    fn now(&self) -> Duration {
+        self.coordinator.env.clock.monotonic()
+    }
+}

@@ -1,0 +1,133 @@
+//! Builds the row and the manifest of a multipart object from the parts that the client lists.
+
+use std::collections::BTreeMap;
+
+use trellis_cluster::encode;
+use trellis_s3api::checksum::Algorithm;
+use trellis_s3api::encryption::{BodyKey, CustomerKey, Seal, is_authenticated};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::store::multipart::{Completion as Asked, PartInfo, admit_completion, assemble, open_upload};
+use trellis_spec::row::{BlockName, Body, Manifest, Object, PageRef, PartRef, RowKey, VersionId};
+
+use super::{StoredUpload, Uploads, upload_info};
+use crate::body::parts::{StoredPart, newest};
+use crate::common::support::CoordinatorExt;
+use crate::object::attributes;
+use crate::object::envelope::Sealing;
+
+/// Parts that one page of a manifest names.
+const PARTS_IN_PAGE: usize = 500;
+
+/// A request to complete an upload.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub asked: &'a Asked,
+    pub(crate) customer: Option<&'a CustomerKey>,
+}
+
+impl Uploads {
+    /// Validates the request, and returns the object and the pages of its manifest. `row` is the key of the object's row.
+    pub(super) async fn assemble(
+        &self,
+        (key, row): (&ObjectKey, &RowKey),
+        upload: &StoredUpload,
+        stored: &BTreeMap<u16, Vec<StoredPart>>,
+        Request { asked, customer }: Request<'_>,
+    ) -> Result<(Object, Vec<Manifest>), StoreError> {
+        let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
+        admit_completion(&metadata, info.checksum.is_some(), asked)?;
+        let body_key = open_upload(&*self.encryption_keys, &metadata, customer).await?;
+        let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);
+        let is_sealed = is_authenticated(&upload.row.headers);
+        let keyless = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(asked));
+        if let Some(keyless) = &keyless {
+            admit_completion(&metadata, info.checksum.is_some() || asked.checksum.is_some(), keyless)?;
+        }
+        let mut chosen: BTreeMap<u16, (&StoredPart, PartInfo)> = BTreeMap::new();
+        for named in &asked.parts {
+            if let Some(part) = stored.get(&named.number).and_then(|versions| newest(versions)) {
+                chosen.insert(
+                    named.number,
+                    (part, self.part_info(upload, part, attribute_key.as_ref())?),
+                );
+            }
+        }
+        let lookup = |number: u16| chosen.get(&number).map(|(_, info)| info);
+        let least = self.coordinator.limits.part_min_bytes;
+        let assembly = assemble(&info, keyless.as_ref().unwrap_or(asked), least, lookup)?;
+
+        let algorithm = info.checksum.map_or(Algorithm::Crc64Nvme, |(algorithm, _)| algorithm);
+        let parts: Vec<PartRef> = chosen.values().map(|(part, _)| part_ref(part, algorithm)).collect();
+        let pages = parts.chunks(PARTS_IN_PAGE);
+        let bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
+        // Every completion of an upload makes the same version, the upload's: as long as that is current, its parts stay.
+        let mut object = Object {
+            version: VersionId(upload.id.0),
+            modified_ms: self.coordinator.creation_ms(),
+            size: assembly.size,
+            etag: assembly.etag.as_str().to_owned(),
+            headers: attributes::to_headers(&metadata),
+            body: Body::Paged(PageRef {
+                manifest: self.coordinator.fresh_version(),
+                page_bytes: pages.clone().map(bytes).collect(),
+            }),
+        };
+        let sealing = is_sealed.then(|| Sealing {
+            key: attribute_key.unwrap_or_else(|| self.envelopes.upload_key(upload.id.0)),
+            stream: upload.id.0,
+        });
+        self.envelopes
+            .finish_object(row, &mut object, assembly.checksum, &parts, sealing);
+        Ok((object, pages.map(|page| Manifest::Parts(page.to_vec())).collect()))
+    }
+
+    /// The digest by which a retry of this request is recognised.
+    ///
+    /// It is stored, so for an encrypted upload it must not confirm a guess of the content: it is keyed with the cluster
+    /// secret, and for SSE-C, which also protects against the holder of that secret, it omits the checksums.
+    pub(super) fn request_digest(&self, upload: &StoredUpload, asked: &Asked) -> [u8; 32] {
+        if !is_authenticated(&upload.row.headers) {
+            return fingerprint(asked);
+        }
+        let seal = Seal::read(&upload.row.headers).ok().flatten();
+        let digest = match seal.is_some_and(|seal| seal.method.key_name().is_some()) {
+            true => fingerprint(asked),
+            false => fingerprint(&Asked {
+                checksum: None,
+                ..without_part_checksums(asked)
+            }),
+        };
+        self.encryption_keys.default_key().mac("completion", &digest)
+    }
+}
+
+/// The request as far as it can be validated without the customer key. The ETags still identify each part.
+fn without_part_checksums(asked: &Asked) -> Asked {
+    let mut asked = Asked {
+        customer_md5: None,
+        ..asked.clone()
+    };
+    asked.parts.iter_mut().for_each(|part| part.checksum = None);
+    asked
+}
+
+/// A manifest keeps one checksum of each part, in its stored form.
+fn part_ref(part: &StoredPart, algorithm: Algorithm) -> PartRef {
+    let checksum = part.checksums.get_key_value(algorithm.header());
+    PartRef {
+        part: part.address.clone(),
+        number: part.info.number,
+        size: part.info.size,
+        op: part.op,
+        checksums: checksum
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .into_iter()
+            .collect(),
+    }
+}
+
+/// A digest of what was asked for, in an encoding that later programs make alike.
+pub fn fingerprint(asked: &Asked) -> [u8; 32] {
+    BlockName::of(&encode(asked)).0
+}

@@ -1,0 +1,407 @@
+//! Multipart uploads: begin, store parts, list them, abort.
+
+pub mod assembly;
+pub(crate) mod complete;
+pub mod idle;
+mod versioned;
+
+use std::sync::Arc;
+
+use futures_util::future::try_join;
+use trellis_cluster::{ClusterError, Coordinator, Swapped, Target, extended_row};
+use trellis_env::boxed;
+use trellis_s3api::access::owner_of;
+use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::encryption::{AttributeKey, BodyKey, CustomerKey, is_authenticated, is_encrypted};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{Metadata, ObjectKey, Timestamp};
+use trellis_s3api::store::multipart::{PartInfo, admit_part, encrypt_part};
+use trellis_s3api::store::scan::{UploadId, UploadInfo};
+use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
+use trellis_spec::block::Finding;
+use trellis_spec::register::{Content, Fetch, OpId};
+use trellis_spec::row::{
+    Address, Base, Completion, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId,
+};
+use trellis_spec::stamp::Stamp;
+
+use crate::body::ingest::{Ingested, Owner, ingest};
+use crate::body::parts::{StoredPart, newest, parts_between, stored_parts};
+use crate::buckets::Buckets;
+use crate::buckets::gate::BehindGate;
+use crate::buckets::quota::Quotas;
+use crate::commit::Committer;
+use crate::common::ids::{upload_id, upload_text};
+use crate::common::index::BucketIndex;
+use crate::common::support::{CoordinatorExt, deadline_for};
+use crate::encryption::secrets::EncryptionKeys;
+use crate::object::attributes;
+use crate::object::envelope::{Envelopes, Sealing, open_checksums, part_stream};
+use crate::{read_failed, write_failed};
+
+/// An upload's row and how it got there.
+pub struct StoredUpload {
+    pub id: RowUploadId,
+    pub target: Target,
+    pub row: Upload,
+    pub op: OpId,
+    /// When the row was written, in microseconds of its writer's clock. Nothing is ordered by it.
+    pub(crate) written_us: u64,
+}
+
+impl StoredUpload {
+    /// The move to another state, if the row is still this one.
+    pub(crate) fn moved_to(&self, state: UploadState) -> Swap {
+        let row = Upload {
+            state,
+            ..self.row.clone()
+        };
+        Swap {
+            guard: Guard::MadeBy(self.op),
+            content: Content::Value(upload_row(row)),
+        }
+    }
+}
+
+/// What became of a completion that was begun and not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outlived {
+    /// It writes nothing any more, and what it may have written is gone.
+    Void,
+    /// Its object is there.
+    Written,
+}
+
+/// Multipart uploads and their parts.
+pub struct Uploads {
+    pub coordinator: Arc<Coordinator>,
+    pub buckets: Arc<Buckets>,
+    pub encryption_keys: Arc<EncryptionKeys>,
+    pub(crate) envelopes: Arc<Envelopes>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) committer: Arc<Committer>,
+}
+
+impl Uploads {
+    /// Begins an upload.
+    #[boxed]
+    pub(crate) async fn begin_upload(
+        &self,
+        origin: &Origin,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        new: NewUpload,
+    ) -> Result<UploadId, StoreError> {
+        self.encryption_keys.admit_encrypted(&new.metadata).await?;
+        let id = RowUploadId(self.coordinator.env.random_id());
+        let mut headers = attributes::to_headers(&new.metadata);
+        attributes::put_agreement(&mut headers, new.checksum);
+        let initiator = origin.caller.as_str().to_owned();
+        let upload = Upload {
+            initiated_ms: self.coordinator.creation_ms(),
+            initiator,
+            headers,
+            state: UploadState::Open,
+            until: 0,
+        };
+        let target = BucketIndex::of(bucket).upload(key, id);
+        let content = Content::Value(upload_row(upload));
+        let began = self.coordinator.stamp(Stamp::ZERO);
+        match self
+            .coordinator
+            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .await
+        {
+            Ok(_) => Ok(upload_text(id)),
+            Err(ClusterError::Gated) => match self.buckets.look_behind_gate(bucket).await? {
+                BehindGate::Gone => Err(self.buckets.gone_with(bucket, &target, began).await),
+                BehindGate::Open => Err(StoreError::OutcomeUnknown),
+            },
+            Err(error) => Err(write_failed(error)),
+        }
+    }
+
+    /// The upload's row as a quorum knows it.
+    pub async fn stored_upload(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        id: RowUploadId,
+    ) -> Result<StoredUpload, StoreError> {
+        let target = BucketIndex::of(bucket).upload(key, id);
+        let found = match self.coordinator.read(&target, Fetch::Head).await {
+            Ok(found) => found,
+            Err(ClusterError::Gated) => return Err(self.buckets.kept_out(bucket).await),
+            Err(error) => return Err(read_failed(error)),
+        };
+        self.buckets.check_gate(bucket, found.gate).await?;
+        let accepted = found.accepted.ok_or(StoreError::NoSuchUpload)?;
+        let (op, written_us) = (accepted.op, accepted.ballot.time);
+        let row = accepted.content.live().and_then(Row::upload);
+        Ok(StoredUpload {
+            id,
+            target,
+            row: row.cloned().ok_or(StoreError::NoSuchUpload)?,
+            op,
+            written_us,
+        })
+    }
+
+    /// The metadata with which an upload was created, whatever its state.
+    #[boxed]
+    pub(crate) async fn metadata_of_upload(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+    ) -> Result<Metadata, StoreError> {
+        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let stored = self.stored_upload(bucket, key, id).await?;
+        Ok(attributes::to_metadata(&stored.row.headers))
+    }
+
+    /// Stores a part: an immutable row of its own. The newest of a number counts.
+    #[boxed]
+    pub(crate) async fn store_part(
+        &self,
+        bucket: &BucketInfo,
+        part: &PartTarget,
+        mut body: Incoming,
+    ) -> Result<PartInfo, StoreError> {
+        let id = upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
+        let (from, to) = (
+            Address::parts_from(id, part.number),
+            Address::parts_from(id, part.number + 1),
+        );
+        let earlier = parts_between(&self.coordinator, id, from, to, usize::MAX);
+        let (upload, (earlier, _)) = try_join(self.stored_upload(bucket, &part.key, id), earlier).await?;
+        if upload.row.state != UploadState::Open {
+            return Err(StoreError::NoSuchUpload);
+        }
+        let replaced = earlier.get(&part.number).and_then(|versions| newest(versions));
+        let replaced = replaced.map_or(0, |part| part.info.size);
+        self.quotas
+            .reject_part_over_quota(bucket, part, body.announced_size(), replaced)
+            .await?;
+        admit_part(&upload_info(&part.key, &upload), &mut body)?;
+        let (op, version) = (self.coordinator.fresh_op(), self.coordinator.fresh_version());
+        let metadata = attributes::to_metadata(&upload.row.headers);
+        encrypt_part(&*self.encryption_keys, &metadata, version.0, &mut body).await?;
+        let stream = part_stream(op, part.number);
+        let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
+        let row = Address::part(upload.id, part.number, op);
+        let until_us = deadline_for(&self.coordinator, &row, body.announced_size()).await?;
+        let owner = Owner { row, version, until_us };
+        let (Ingested { body, digests }, ()) =
+            try_join(ingest(&self.coordinator, &owner, body), self.renew(&upload)).await?;
+        let info = PartInfo::new(
+            part.number,
+            Timestamp::from_ms(self.coordinator.creation_ms()),
+            &digests,
+        );
+        let mut row = Part {
+            upload: upload.target.address.clone(),
+            number: part.number,
+            version: owner.version,
+            turn: earlier
+                .values()
+                .filter_map(|versions| newest(versions))
+                .map(|part| part.turn.saturating_add(1))
+                .max()
+                .unwrap_or_default(),
+            modified_ms: info.modified.ms(),
+            size: digests.size,
+            etag: info.etag.as_str().to_owned(),
+            checksums: attributes::from_checksums(&info.checksums),
+            body,
+        };
+        if let Some(sealing) = &sealing {
+            self.envelopes.seal_part(upload.id, &mut row, sealing);
+        }
+        let content = Content::Value(Row::Part(row));
+        let target = Target::of(owner.row);
+        let _reserved = self.quotas.reserve_part(bucket, part, info.size, replaced).await?;
+        self.coordinator
+            .write(&target, op, content, owner.until_us)
+            .await
+            .map_err(write_failed)?;
+        Ok(info)
+    }
+
+    /// At most `limit` parts with numbers above `after`.
+    #[boxed]
+    pub(crate) async fn parts_page(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+        after: u16,
+        limit: usize,
+        customer: Option<&CustomerKey>,
+    ) -> Result<PartPage, StoreError> {
+        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let (parts, rest) = stored_parts(&self.coordinator, id, after, limit).await?;
+        // Afterwards: parts go with their upload, and some may have gone before they were read.
+        let stored = self.stored_upload(bucket, key, id).await?;
+        if !is_unfinished(&stored.row) {
+            return Err(StoreError::NoSuchUpload);
+        }
+        let rest = if parts.len() > limit { Rest::More } else { rest };
+        let body_key = match is_authenticated(&stored.row.headers) {
+            true => self.envelopes.available_key(&stored.row.headers, customer).await?,
+            false => None,
+        };
+        let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);
+        let parts = parts
+            .values()
+            .take(limit)
+            .filter_map(|versions| newest(versions))
+            .map(|part| self.part_info(&stored, part, attribute_key.as_ref()))
+            .collect::<Result<_, _>>()?;
+        Ok(PartPage {
+            upload: upload_info(key, &stored),
+            parts,
+            rest,
+        })
+    }
+
+    /// A part as clients see it. Checksums that are stored encrypted are omitted without the upload's `key`.
+    fn part_info(
+        &self,
+        upload: &StoredUpload,
+        part: &StoredPart,
+        key: Option<&AttributeKey>,
+    ) -> Result<PartInfo, StoreError> {
+        let mut info = part.info.clone();
+        if is_authenticated(&upload.row.headers) {
+            let stream = part_stream(part.op, info.number);
+            self.envelopes
+                .verify_part(upload.id, &stream, (info.size, info.etag.as_str()), &part.checksums)?;
+            info.etag = self.envelopes.etags.decrypt(info.etag.as_str());
+            if let Some(key) = key {
+                info.checksums = attributes::checksums(&open_checksums(key, &stream, &part.checksums)?);
+            }
+        }
+        Ok(info)
+    }
+
+    /// Gives an upload up.
+    #[boxed]
+    pub(crate) async fn abort(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &UploadId,
+    ) -> Result<(), StoreError> {
+        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let stored = self.stored_upload(bucket, key, id).await?;
+        self.give_up(bucket, key, &stored).await
+    }
+
+    /// Gives an upload up if its row is still as it was read.
+    pub(crate) async fn give_up(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        stored: &StoredUpload,
+    ) -> Result<(), StoreError> {
+        match &stored.row.state {
+            UploadState::Open => {}
+            UploadState::Completing(completion) => match self.outlive(bucket, key, stored, completion).await? {
+                Outlived::Void => {}
+                // Nobody else may ever say so, and the upload would fill its bucket for good.
+                Outlived::Written => {
+                    let state = UploadState::Completed(completion.clone());
+                    self.move_upload(stored, self.coordinator.fresh_op(), state).await?;
+                    return Err(StoreError::NoSuchUpload);
+                }
+            },
+            UploadState::Completed(_) | UploadState::Aborted => return Err(StoreError::NoSuchUpload),
+        }
+        match self
+            .move_upload(stored, self.coordinator.fresh_op(), UploadState::Aborted)
+            .await?
+        {
+            Some(_) => Ok(()),
+            None => Err(StoreError::SlowDown),
+        }
+    }
+
+    /// Makes sure that a completion which somebody began and did not end writes nothing any more. Until its time is over
+    /// it may still be at work.
+    pub(crate) async fn outlive(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        upload: &StoredUpload,
+        completion: &Completion,
+    ) -> Result<Outlived, StoreError> {
+        let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
+        let object = BucketIndex::of(bucket).object(key).address;
+        // Nothing can wait for a deadline that is far in the future. The inquiry is safe at any time.
+        let is_far_ahead = self.coordinator.is_far_ahead(completion.until);
+        if self.coordinator.due_us() <= completion.until.saturating_add(skew_us) && !is_far_ahead {
+            return Err(StoreError::SlowDown);
+        }
+        // A promise of a majority would not do: a value that a minority accepted before it is found by a later read, and
+        // carried on. So the row is settled above every stamp under which the upload's object was ever proposed.
+        let until = completion.until.max(upload.row.until);
+        let version = VersionId(upload.id.0);
+        if upload.row.is_versioned() {
+            let log = BucketIndex::of(bucket).versioned(key).attempt_log(version);
+            if self.outlive_log(&log, version, until).await? == Outlived::Written {
+                return Ok(Outlived::Written);
+            }
+        }
+        match self.coordinator.inquire(&object, version, until).await {
+            Finding::Dead(_) => Ok(Outlived::Void),
+            Finding::Alive(_) => Ok(Outlived::Written),
+            Finding::Unreached => Err(StoreError::SlowDown),
+        }
+    }
+
+    /// Moves an upload's row on, if it is still the one that was read; the operation that made the new one if so.
+    pub async fn move_upload(
+        &self,
+        upload: &StoredUpload,
+        op: OpId,
+        state: UploadState,
+    ) -> Result<Option<OpId>, StoreError> {
+        let swap = upload.moved_to(state);
+        match self.coordinator.swap(&upload.target, op, swap, u64::MAX).await {
+            Ok(Swapped::Written(_)) => Ok(Some(op)),
+            Ok(Swapped::Refused(_)) => Ok(None),
+            Err(error) => Err(write_failed(error)),
+        }
+    }
+}
+
+/// The row of an upload. Versions that do not support encryption cannot read the row of an encrypted one.
+fn upload_row(upload: Upload) -> Row {
+    match is_encrypted(&upload.headers) {
+        true => extended_row(Base::Upload(upload)),
+        false => Row::Upload(upload),
+    }
+}
+
+/// Was it neither completed nor given up?
+pub(crate) fn is_unfinished(upload: &Upload) -> bool {
+    match upload.state {
+        UploadState::Open | UploadState::Completing(_) => true,
+        UploadState::Completed(_) | UploadState::Aborted => false,
+    }
+}
+
+/// An upload as `trellis-s3api` sees it.
+pub(crate) fn upload_info(key: &ObjectKey, upload: &StoredUpload) -> UploadInfo {
+    UploadInfo {
+        key: key.clone(),
+        id: upload_text(upload.id),
+        initiated: Timestamp::from_ms(upload.row.initiated_ms),
+        checksum: attributes::agreement(&upload.row.headers),
+        storage_class: attributes::storage_class(&upload.row.headers),
+        initiator: Some(AccessKey(upload.row.initiator.clone())),
+        owner: owner_of(&attributes::to_metadata(&upload.row.headers)),
+    }
+}

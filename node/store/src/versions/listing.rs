@@ -1,0 +1,168 @@
+//! ListObjects and ListObjectVersions in a versioned bucket.
+
+use std::ops::Bound;
+
+use trellis_env::boxed;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::encryption::EtagKey;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{ObjectKey, Timestamp};
+use trellis_s3api::store::scan::{ObjectPage, Scan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{RowKey, Summary};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{Version, VersionId, Window};
+
+use super::Versions;
+use super::convert::{client_id, modified, stored_id};
+use crate::common::index::BucketIndex;
+use crate::listing::scan::{SCAN_LEAST_ROWS, just_after, listed_object};
+use crate::read_failed;
+
+impl Versions {
+    /// A page of current objects. It is empty, with a position to resume at, if all its keys have been deleted.
+    #[boxed]
+    pub(crate) async fn scan_current(
+        &self,
+        bucket: &BucketInfo,
+        scan: &Scan,
+        etags: &EtagKey,
+    ) -> Result<ObjectPage, StoreError> {
+        let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
+        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_LEAST_ROWS));
+        let page = self.coordinator.list_current(&range).await.map_err(read_failed)?;
+        self.buckets.check_gate(bucket, page.gate).await?;
+
+        let last_examined = page.keys.last().map(|(key, _)| key.clone());
+        let mut objects = page
+            .keys
+            .into_iter()
+            .filter_map(|(key, summary)| listed_object(text(key)?, summary?, etags));
+        let entries: Vec<_> = objects.by_ref().take(limit).collect();
+        let resume = match (objects.next(), page.bound, last_examined) {
+            (Some(_), ..) => entries.last().map(|last| last.key.to_string()),
+            (None, None, _) => None,
+            (None, Some(_), Some(last)) => text(last),
+            // The page had only rows without a value. A position is exclusive, so the next page must provide it.
+            (None, Some(bound), None) => {
+                let from = text(bound).map_or(Bound::Unbounded, Bound::Included);
+                return self.scan_current(bucket, &Scan { from, ..scan.clone() }, etags).await;
+            }
+        };
+        Ok(ObjectPage { entries, resume })
+    }
+
+    /// A page of versions and delete markers.
+    #[boxed]
+    pub async fn scan_versions(
+        &self,
+        bucket: &BucketInfo,
+        scan: &VersionScan,
+        etags: &EtagKey,
+    ) -> Result<VersionPage, StoreError> {
+        let (from, below) = self.start_of(bucket, scan).await?;
+        let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
+        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_LEAST_ROWS));
+        let page = self
+            .coordinator
+            .list_versions(&range, below)
+            .await
+            .map_err(read_failed)?;
+        self.buckets.check_gate(bucket, page.gate).await?;
+
+        let mut resume = page
+            .bound
+            .and_then(text)
+            .map(|key| VersionBound::Key(Bound::Included(key)));
+        let mut entries = Vec::new();
+        for (key, listed) in page.keys {
+            let Some(key) = text(key).and_then(|key| ObjectKey::parse(key).ok()) else {
+                continue;
+            };
+            if let Some(below) = listed.bound.and_then(|bound| Window::at_or_below(bound, 1).below) {
+                resume = Some(VersionBound::After(
+                    key.to_string(),
+                    client_id(VersionId::Stamped(below)),
+                ));
+            }
+            let mut newer = None;
+            for version in listed.versions {
+                if entries.len() == limit {
+                    return Ok(truncated(entries));
+                }
+                let (stamp, is_latest) = (version.stamp, listed.current == Some(version.stamp));
+                let entry = listed_version(&key, version, is_latest, newer, etags);
+                newer = Some(entry.modified);
+                entries.push((entry, stamp));
+            }
+        }
+        let entries = entries.into_iter().map(|(entry, _)| entry).collect();
+        Ok(VersionPage { entries, resume })
+    }
+
+    /// The first key of a scan, and the stamp below which its versions are listed.
+    async fn start_of(&self, bucket: &BucketInfo, scan: &VersionScan) -> Result<(RowKey, Option<Stamp>), StoreError> {
+        let (key, id) = match &scan.from {
+            VersionBound::Key(bound) => return Ok((first_key(bound), None)),
+            VersionBound::After(key, id) => (key, stored_id(id)?),
+        };
+        let below = match (id.stamp(), ObjectKey::parse(key.clone())) {
+            _ if !key.starts_with(&scan.prefix) => None,
+            (Some(stamp), _) => Some(stamp),
+            (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await? {
+                Some(null) => Some(null.stamp),
+                // A listing returns the marker `null` only for the oldest version of a key.
+                None => return Ok((just_after(key.clone().into_bytes()), None)),
+            },
+            (None, Err(_)) => None,
+        };
+        Ok((key.clone().into_bytes(), below))
+    }
+}
+
+/// A full page. It resumes at a stamp, because the position of a null version would have to be looked up.
+fn truncated(entries: Vec<(ListedVersion, Stamp)>) -> VersionPage {
+    let resume = entries.last().map(|(last, stamp)| match *stamp {
+        Stamp::ZERO => VersionBound::Key(Bound::Excluded(last.key.to_string())),
+        stamp => VersionBound::After(last.key.to_string(), client_id(VersionId::Stamped(stamp))),
+    });
+    let entries = entries.into_iter().map(|(entry, _)| entry).collect();
+    VersionPage { entries, resume }
+}
+
+/// `newer` is the time of the next newer version, if that is on the same page.
+fn listed_version(
+    key: &ObjectKey,
+    version: Version<Summary>,
+    is_latest: bool,
+    newer: Option<Timestamp>,
+    etags: &EtagKey,
+) -> ListedVersion {
+    let object = version.body.object().cloned();
+    let mut modified = modified(&version, |summary| summary.modified_ms);
+    // The time of a delete marker is that of its stamp, which follows the fastest clock in the cluster. Clients merge markers and
+    // versions by time, and would treat a key that was deleted and then rewritten as deleted.
+    if let (None, Some(newer)) = (&object, newer) {
+        modified = modified.min(Timestamp::from_ms(newer.ms().saturating_sub(1)));
+    }
+    ListedVersion {
+        key: key.clone(),
+        version: client_id(version.id),
+        is_latest,
+        modified,
+        object: object.and_then(|summary| listed_object(key.to_string(), summary, etags)),
+    }
+}
+
+fn first_key(from: &Bound<String>) -> RowKey {
+    match from {
+        Bound::Unbounded => RowKey::new(),
+        Bound::Included(key) => key.clone().into_bytes(),
+        Bound::Excluded(key) => just_after(key.clone().into_bytes()),
+    }
+}
+
+fn text(key: RowKey) -> Option<String> {
+    String::from_utf8(key).ok()
+}

@@ -1,0 +1,71 @@
+//! The row of a content-addressed bucket.
+
+use std::time::Duration;
+
+use trellis_cluster::{decode_settings, encode_settings};
+use trellis_env::tags::table::INLINE_BODIES;
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::Settings;
+use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::store::{ObjectStore, Origin};
+
+use super::damaged_versions::is_in;
+use super::{Simulation, Sites, origin};
+
+const DELETABLE: ContentAddressing = ContentAddressing { allow_delete: true };
+
+#[test]
+fn earlier_versions_can_parse_the_settings_of_other_buckets_only() {
+    let stored = r#"{"content_addressed":{"documents":{"content-addressing":"{\"allow_delete\":true}"}}}"#;
+    for (settings, document, is_readable) in [
+        (DELETABLE.settings(), stored, false),
+        (Settings::default(), r#"{"documents":{}}"#, true),
+    ] {
+        assert_eq!(encode_settings(&settings), document.as_bytes());
+        assert_eq!(decode_settings(document.as_bytes()), Some(settings));
+        assert_eq!(serde_json::from_str::<Settings>(document).is_ok(), is_readable);
+    }
+}
+
+#[test]
+fn repeated_invocation_cannot_hide_or_add_content_addressing() {
+    Simulation::run(1, |simulation| async move {
+        let three = Sites::three(&simulation).await;
+        let (first, second) = (&three.sites[0].store, &three.sites[1].store);
+        let origin = Origin {
+            invocation: Some("repeated".to_owned()),
+            ..origin()
+        };
+        let [blobs, plain] = ["blobs", "plain"].map(|name| BucketName::parse(name).unwrap());
+        let created = first.create_content_addressed_bucket(&origin, &blobs, DELETABLE);
+        let created = created.await.unwrap();
+        assert_eq!(second.create_bucket(&origin, &blobs).await.unwrap(), created);
+        for store in [first, second] {
+            assert_eq!(
+                store.settings(&created).await.unwrap().content_addressing(),
+                Some(DELETABLE)
+            );
+        }
+        first.create_bucket(&origin, &plain).await.unwrap();
+        let repeated = second.create_content_addressed_bucket(&origin, &plain, DELETABLE);
+        assert_eq!(repeated.await, Err(StoreError::BucketAlreadyOwnedByYou));
+    });
+}
+
+#[test]
+fn salvage_keeps_content_addressing_when_settings_are_lost() {
+    Simulation::run(3, |simulation| async move {
+        let mut one = Sites::start(&simulation, 1, 1).await;
+        let (origin, name) = (origin(), BucketName::parse("blobs").unwrap());
+        let created = one.sites[0]
+            .store
+            .create_content_addressed_bucket(&origin, &name, DELETABLE);
+        let bucket = created.await.unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+        let salvaged = one.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
+        assert_eq!(salvaged.await.lost, ["the settings of bucket blobs"]);
+        let settings = one.sites[0].store.settings_now(&bucket).await.unwrap();
+        assert_eq!(*settings, DELETABLE.settings());
+    });
+}

@@ -1,0 +1,311 @@
+//! Corruption of each kind of row, on one of three nodes and on a single node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use trellis_cluster::Collector;
+use trellis_env::tags::layout_record;
+use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, LAYOUTS};
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
+use trellis_s3api::store::multipart::{Completion, NamedPart};
+use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
+use trellis_storage::Change;
+
+use super::damaged_versions::is_in;
+use super::{INLINE_MAX_BYTES, Limits, Simulation, Sites, key, origin};
+
+const SECOND: Duration = Duration::from_secs(1);
+const REPAIR: Duration = Duration::from_secs(15);
+const SMALL: Bytes = Bytes::from_static(b"small");
+
+/// The tables of the row store, with the first letter of the key for registers. Block marks have separate tests.
+const KINDS: &str = "ha hb hc he hg hk hl hm hn ho hp hu hv ia ib ic io ip iv B K P U V W c f l r s u";
+/// Those that follow from other rows of the same replica, or from the bucket's row.
+const DERIVED_KINDS: &str = "hc hg ic B K P U W c f l r s u";
+
+/// Whether a key of the row store is of one of these kinds.
+fn is_among(stored: &[u8], kinds: &str) -> bool {
+    kinds.split(' ').any(|kind| match *kind.as_bytes() {
+        [table, letter] => is_in(stored, table, letter),
+        _ => stored.starts_with(kind.as_bytes()),
+    })
+}
+
+fn large() -> Bytes {
+    vec![7; INLINE_MAX_BYTES + 1].into()
+}
+
+fn item_key() -> ItemKey {
+    let (partition, sort) = ("p".to_owned(), "s".to_owned());
+    ItemKey { partition, sort }
+}
+
+impl Sites {
+    async fn with_short_deadlines(simulation: &Simulation, nodes: u8) -> Self {
+        let limits = Limits {
+            tombstone_age_s: 20,
+            upload_valid_s: 2,
+            clock_skew_max_ms: 1_000,
+            collect_grace_ms: 1_000,
+            ..Limits::default()
+        };
+        Sites::start_within(simulation, nodes, nodes.into(), limits).await
+    }
+
+    /// Nodes whose versioned bucket has rows of every kind except fences, which need more nodes than replicas.
+    async fn with_every_kind(simulation: &Simulation, nodes: u8) -> Self {
+        let sites = Sites::with_short_deadlines(simulation, nodes).await;
+        let (store, bucket, origin) = (&sites.sites[0].store, &sites.bucket, &origin());
+        sites.delete(0, "purged").await.unwrap();
+        sites.put(0, "legacy", &SMALL).await.unwrap();
+        sites.enable_versioning().await;
+        sites.put(0, "small", &SMALL).await.unwrap();
+        sites.put(0, "large", &large()).await.unwrap();
+
+        let annotation = PutAnnotation {
+            name: AnnotationName::parse("note").unwrap(),
+            object: WriteCondition::none(),
+        };
+        let (small, parts) = (key("small"), key("parts"));
+        let annotated = store.put_annotation(origin, bucket, &small, annotation, Body::from_bytes(SMALL));
+        annotated.await.unwrap();
+        let upload = store.create_upload(origin, bucket, &parts, NewUpload::default());
+        let target = PartTarget {
+            upload: upload.await.unwrap(),
+            key: parts.clone(),
+            number: 1,
+        };
+        let part = store.put_part(origin, bucket, &target, Body::from_bytes(SMALL));
+        let completion = Completion {
+            parts: vec![NamedPart {
+                number: 1,
+                etag: part.await.unwrap().etag,
+                checksum: None,
+            }],
+            ..Completion::default()
+        };
+        let condition = WriteCondition::none();
+        let completed = store.complete_upload(origin, bucket, &parts, &target.upload, completion, condition);
+        completed.await.unwrap();
+
+        sites.insert_item(item_key()).await;
+        store.create_key("key", false).await.unwrap();
+        store.create_secret("secret").await.unwrap();
+        // A failed deletion leaves the gates of the items.
+        assert_eq!(
+            store.delete_bucket(origin, bucket).await,
+            Err(StoreError::BucketNotEmpty)
+        );
+        simulation.sleep(40 * SECOND).await;
+        sites
+    }
+
+    async fn insert_item(&self, key: ItemKey) {
+        let (token, value) = (None, Some(SMALL));
+        let writes = vec![ItemWrite { key, token, value }];
+        self.sites[0].store.write_items(&self.bucket, writes).await.unwrap();
+    }
+
+    /// The problems that remain after rows of this kind were corrupt.
+    async fn problems(&self, kind: &str) -> Option<String> {
+        let (corrupt, read) = (self.corrupt_rows(0), self.read_everything().await);
+        (!corrupt.is_empty() || read.is_err()).then(|| format!("{kind}: {corrupt:?}, {read:?}"))
+    }
+
+    /// Reads every object, the item and the control rows through the first node.
+    async fn read_everything(&self) -> Result<(), StoreError> {
+        let store = &self.sites[0].store;
+        assert_eq!(store.bucket_now(&self.bucket.name).await?.unwrap().id, self.bucket.id);
+        for (name, body) in [
+            ("legacy", SMALL),
+            ("small", SMALL),
+            ("large", large()),
+            ("parts", SMALL),
+        ] {
+            assert_eq!(self.get(0, name).await?, body, "{name}");
+        }
+        assert_eq!(self.listed_keys().await?, ["large", "legacy", "parts", "small"]);
+        let item = store.read_item(&self.bucket, &item_key()).await?;
+        assert_eq!(item.unwrap().values, [Some(SMALL)]);
+        Ok(())
+    }
+
+    /// Writes objects and an item.
+    async fn write_everywhere(&self) {
+        for name in ["legacy", "small"] {
+            self.put(0, name, &SMALL).await.unwrap();
+        }
+        let sort = "other".to_owned();
+        self.insert_item(ItemKey { sort, ..item_key() }).await;
+    }
+
+    /// Runs the collector long enough to delete the blocks that it finds dead.
+    async fn collect(&self, simulation: &Simulation) {
+        let mut collector = Collector::new(self.sites[0].coordinator.clone());
+        for _ in 0..4 {
+            simulation.sleep(10 * SECOND).await;
+            collector.round().await;
+        }
+    }
+}
+
+#[test]
+fn every_kind_of_row_is_served_by_other_replicas_and_repaired_from_them() {
+    Simulation::run(1, |simulation| async move {
+        let three = Sites::with_every_kind(&simulation, 3).await;
+        let mut problems = Vec::new();
+        for kind in KINDS.split(' ') {
+            if three.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
+                problems.push(format!("{kind}: no such row"));
+            }
+            let read = three.read_everything().await;
+            problems.extend(read.err().map(|error| format!("{kind}: {error}")));
+            simulation.sleep(REPAIR).await;
+            problems.extend(three.problems(kind).await);
+        }
+        assert_eq!(problems, [""; 0]);
+        three.sites[2].node.crash();
+        three.read_everything().await.unwrap();
+        three.write_everywhere().await;
+    });
+}
+
+#[test]
+fn a_single_node_restores_the_rows_that_follow_from_others() {
+    Simulation::run(2, |simulation| async move {
+        let mut one = Sites::with_every_kind(&simulation, 1).await;
+        let mut problems = Vec::new();
+        for kind in DERIVED_KINDS.split(' ') {
+            if one.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
+                problems.push(format!("{kind}: no such row"));
+            }
+            simulation.sleep(SECOND).await;
+            // The restart empties the caches from which some rows could be restored.
+            one.restart(0, one.sites[0].left.rows.clone());
+            simulation.sleep(REPAIR).await;
+            problems.extend(one.problems(kind).await);
+        }
+        assert_eq!(problems, [""; 0]);
+        one.write_everywhere().await;
+        let deleted = one.sites[0].store.delete_bucket(&origin(), &one.bucket).await;
+        assert_eq!(deleted, Err(StoreError::BucketNotEmpty));
+    });
+}
+
+#[test]
+fn salvage_resolves_the_rows_that_no_request_can_replace() {
+    Simulation::run(3, |simulation| async move {
+        let mut one = Sites::with_every_kind(&simulation, 1).await;
+        let is_lost = |stored: &[u8]| is_among(stored, "ha he hg hk hl hn hu");
+        one.salvage_without(&simulation, is_lost).await;
+        one.collect(&simulation).await;
+        assert_eq!(one.corrupt_rows(0), [""; 0]);
+        one.read_everything().await.unwrap();
+
+        let is_lost = |stored: &[u8]| is_among(stored, "hm hp");
+        one.salvage_without(&simulation, is_lost).await;
+        simulation.sleep(REPAIR).await;
+        assert_eq!(one.corrupt_rows(0), [""; 0]);
+        assert!(one.get(0, "parts").await.is_err());
+        assert_eq!(one.get(0, "large").await, Ok(large()));
+    });
+}
+
+#[test]
+fn corrupt_rows_neither_stop_the_collector_nor_release_their_blocks() {
+    Simulation::run(4, |simulation| async move {
+        let one = Sites::with_every_kind(&simulation, 1).await;
+        let blocks = || one.sites[0].left.blocks.names();
+        let kept = blocks();
+        one.corrupt_all(|stored| is_among(stored, "ha hl hm hp hv"));
+        let garbage = one.put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into()).await;
+        one.delete_version("garbage", &garbage, false).await.unwrap();
+        assert_ne!(blocks(), kept);
+        one.collect(&simulation).await;
+        assert_eq!(blocks(), kept);
+    });
+}
+
+#[test]
+fn a_corrupt_reference_is_copied_from_another_replica_and_collected_with_its_object() {
+    Simulation::run(5, |simulation| async move {
+        let three = Sites::with_short_deadlines(&simulation, 3).await;
+        three.put(0, "large", &large()).await.unwrap();
+        simulation.sleep(SECOND).await;
+        three.sites[1].node.crash();
+        three.corrupt_all(|stored| stored[0] == BLOCK_REFERENCES);
+        three.collect(&simulation).await;
+        assert_eq!(three.corrupt_rows(0), [""; 0]);
+        assert_eq!(three.sites[0].left.blocks.names().len(), 1);
+        three.delete(0, "large").await.unwrap();
+        three.collect(&simulation).await;
+        assert_eq!(three.sites[0].left.blocks.names().len(), 0);
+    });
+}
+
+#[test]
+fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
+    for salvages in [false, true] {
+        Simulation::run(6, |simulation| async move {
+            let mut one = Sites::with_short_deadlines(&simulation, 1).await;
+            one.put(0, "kept", &large()).await.unwrap();
+            let is_reference = |stored: &[u8]| stored[0] == BLOCK_REFERENCES;
+            match salvages {
+                true => drop(one.salvage_without(&simulation, is_reference).await),
+                false => one.corrupt_all(is_reference),
+            }
+            one.put(0, "deleted", &large()).await.unwrap();
+            one.delete(0, "deleted").await.unwrap();
+            one.collect(&simulation).await;
+            assert_eq!(one.get(0, "kept").await, Ok(large()));
+            assert_eq!(one.corrupt_rows(0), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
+    for (is_referenced, is_written_again) in [(true, false), (false, true), (false, false)] {
+        Simulation::run(7, |simulation| async move {
+            let one = Sites::with_short_deadlines(&simulation, 1).await;
+            one.put(0, "large", &large()).await.unwrap();
+            let mut keys = one.stored_rows().into_iter().map(|(key, _)| key);
+            let reference = keys.find(|key| key[0] == BLOCK_REFERENCES).unwrap();
+            // The key of a mark is that of a reference without the version.
+            let mark = [&[BLOCK_MARKS], &reference[1..reference.len() - 16]].concat();
+            let mut batch = vec![(mark.into(), Change::Put(Bytes::new()))];
+            if !is_referenced {
+                one.delete(0, "large").await.unwrap();
+                batch.push((reference, Change::Remove));
+            }
+            one.sites[0].coordinator.replica.cells().rows.apply(batch).unwrap();
+            one.corrupt_all(|stored| stored[0] == BLOCK_MARKS);
+            if is_written_again {
+                one.put(0, "large", &large()).await.unwrap();
+            }
+            one.collect(&simulation).await;
+            let blocks = one.sites[0].left.blocks.names().len();
+            assert_eq!(blocks, usize::from(is_referenced || is_written_again));
+            assert_eq!(one.corrupt_rows(0), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn a_node_starts_although_its_first_layout_is_corrupt() {
+    Simulation::run(8, |simulation| async move {
+        let mut one = Sites::start(&simulation, 1, 1).await;
+        one.put(0, "small", &SMALL).await.unwrap();
+        one.corrupt_all(|stored| stored.starts_with(&[LAYOUTS, layout_record::CONTENTS]));
+        // This write makes the corruption durable before the repair runs.
+        one.put(0, "other", &SMALL).await.unwrap();
+        one.restart(0, one.sites[0].left.rows.clone());
+        simulation.sleep(REPAIR).await;
+        assert_eq!(one.get(0, "small").await, Ok(SMALL));
+        assert_eq!(one.corrupt_rows(0), [""; 0]);
+    });
+}

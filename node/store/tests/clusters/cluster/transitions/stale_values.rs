@@ -1,0 +1,206 @@
+//! Stale writes, write-backs and promises that meet a layout change.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use trellis_cluster::coordinator::routing::place::Spread;
+use trellis_cluster::replica::Payload;
+use trellis_cluster::{Limits, Target};
+use trellis_link::PeerId;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::object::lock::LockChange;
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::gate::Gate;
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::{Answer, Call};
+use trellis_spec::register::{Accepted, Content, Fetch, OpId, Reply, Request};
+use trellis_spec::row::{Address, BucketId, Row, RowKey, gate_and_fence_keys, gate_of};
+use trellis_spec::shard::{Fence, ShardMap};
+use trellis_spec::stamp::Stamp;
+
+use crate::cluster::forgetting::Held;
+use crate::cluster::{Simulation, Sites, key, origin};
+
+const BODY: Bytes = Bytes::from_static(b"evidence");
+const SECOND: Duration = Duration::from_secs(1);
+
+impl Sites {
+    /// Hands one replica an unconditional, unversioned write that is newer than `held`.
+    async fn write_to_replica(&self, at: usize, held: &Held) -> Answer {
+        let old = held.cell.accepted.clone().unwrap();
+        let new = Accepted {
+            ballot: Stamp::new(old.ballot.time + 1, 0),
+            op: OpId([9; 16]),
+            ..old
+        };
+        let coordinator = &self.sites[at].coordinator;
+        let place = coordinator.place_of(held.epoch.partition, Spread::Majorities);
+        let envelope = place.envelope(Call::Row {
+            key: held.key.clone(),
+            gate: gate_of(&held.key),
+            request: Request::Write(new),
+        });
+        coordinator.replica.answer(envelope, Payload::Nothing).await.0
+    }
+
+    /// Stores the gate and the fence of another bucket on one replica. Their keys precede those of any real bucket.
+    async fn add_gate_and_fence(&self, at: usize, partition: Partition, number: u8) {
+        let bucket = BucketId(u128::from(number).to_be_bytes());
+        let rows = [
+            (Address::gate(bucket, 0).key, Row::Gate(Gate::Enabled)),
+            (Fence::key(bucket), Row::Fence(ShardMap::single(bucket).fence(bucket))),
+        ];
+        let coordinator = &self.sites[at].coordinator;
+        let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
+        for (key, row) in rows {
+            let value = Accepted {
+                ballot: Stamp::new(1, 0),
+                op: OpId::default(),
+                base: None,
+                content: Content::Value(row),
+            };
+            coordinator.replica.copy(context, &key, &value).await.unwrap();
+        }
+    }
+
+    fn gates_and_fences(&self, at: usize, partition: Partition) -> Vec<RowKey> {
+        let (replica, keys) = (&self.sites[at].coordinator.replica, gate_and_fence_keys());
+        let epoch = replica.epoch(partition).unwrap();
+        let rows = replica
+            .cells()
+            .scan(epoch, &keys.start, Some(&keys.end), 1000, usize::MAX);
+        rows.unwrap().value.cells.into_iter().map(|(key, _)| key).collect()
+    }
+}
+
+#[test]
+fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
+    Simulation::run(1, |simulation| async move {
+        let limits = Limits {
+            scan_max_rows: 6,
+            ..Limits::default()
+        };
+        let sites = Sites::start_within(&simulation, 4, 3, limits).await;
+        sites.put(0, "key", &BODY).await.unwrap();
+        simulation.sleep(SECOND).await;
+        let held = sites.objects(0).remove(0);
+        let partition = held.epoch.partition;
+        sites.enable_object_lock().await;
+        let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
+        let locked = sites.sites[0]
+            .store
+            .change_lock(&origin, &sites.bucket, &name, None, hold);
+        locked.await.unwrap();
+        for at in 0..3 {
+            for number in 0..10 {
+                sites.add_gate_and_fence(at, partition, number).await;
+            }
+        }
+        let expected = sites.gates_and_fences(0, partition);
+        assert_eq!(expected.len(), 21);
+
+        let next = sites.next(0, &[2, 3, 4]);
+        let new_owner = &sites.sites[3].coordinator;
+        new_owner.layouts().learn(&[next], |_| None).unwrap();
+        let started = simulation.now();
+        assert!(new_owner.replica.is_entering(partition));
+        while new_owner.replica.is_entering(partition) {
+            assert!(simulation.now() - started < 10 * SECOND, "the new owner does not open");
+            simulation.sleep(Duration::from_micros(100)).await;
+        }
+        assert_eq!(sites.gates_and_fences(3, partition), expected);
+        let answer = sites.write_to_replica(3, &held).await;
+        assert!(
+            matches!(
+                answer,
+                Answer::Row {
+                    reply: Reply::Gated,
+                    ..
+                }
+            ),
+            "{answer:?}"
+        );
+        sites.until_moved(&simulation, 3).await;
+        assert_eq!(sites.get(3, "key").await.unwrap(), BODY);
+    });
+}
+
+#[test]
+fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
+    Simulation::run(3, |simulation| async move {
+        let limits = Limits {
+            request_deadline_ms: 60_000,
+            ..Limits::default()
+        };
+        let sites = Sites::start_within(&simulation, 4, 3, limits).await;
+        simulation.sleep(SECOND).await;
+        // A read of an object would fail instead, because this force also loses its bucket's row.
+        let target = Target::of(Address::name("bucket"));
+        let survivor = &sites.sites[0].coordinator;
+        let partition = survivor.partition_of(&target.address.placement);
+        let (epoch, key) = (survivor.replica.epoch(partition).unwrap(), target.address.key.clone());
+        let stored = || {
+            survivor
+                .replica
+                .cells()
+                .load(epoch, &target.address.key, Fetch::Full)
+                .unwrap()
+                .value
+        };
+        let held = Held {
+            epoch,
+            key,
+            cell: stored(),
+        };
+        let answer = sites.write_to_replica(1, &held).await;
+        assert!(
+            matches!(
+                answer,
+                Answer::Row {
+                    reply: Reply::Accept,
+                    ..
+                }
+            ),
+            "{answer:?}"
+        );
+
+        // The second and third replica respond first, so the read starts a write-back after one second.
+        let peer = |at: usize| PeerId(sites.sites[at].member.key);
+        let lag = |at: usize, by: Duration| sites.world.network.lag(peer(3), peer(at), by);
+        lag(0, 2 * SECOND);
+        (1..3).for_each(|at| lag(at, SECOND));
+        let force = async {
+            // That write-back reaches only the first replica, and only after the other two were declared lost.
+            simulation.sleep(SECOND / 2).await;
+            (1..3).for_each(|at| lag(at, 100 * SECOND));
+            simulation.sleep(SECOND).await;
+            let forced = [sites.decreed(0, 1, &[1, 2], &[1])];
+            for at in [0, 3] {
+                sites.sites[at].coordinator.layouts().learn(&forced, |_| None).unwrap();
+            }
+        };
+        let read = sites.sites[3].coordinator.read(&target, Fetch::Full);
+        let (found, ()) = futures_util::future::join(read, force).await;
+        assert_eq!(found.unwrap().accepted, held.cell.accepted);
+        assert_eq!(stored().accepted, held.cell.accepted);
+    });
+}
+
+#[test]
+fn only_replica_settles_its_unused_promises_in_a_layout_change() {
+    Simulation::run(4, |simulation| async move {
+        let one = Sites::start(&simulation, 1, 1).await;
+        one.put(0, "key", &BODY).await.unwrap();
+        let if_present = WriteCondition {
+            if_match: Some(EtagSet::Any),
+            ..WriteCondition::none()
+        };
+        one.put_if(0, "missing", &BODY, if_present).await.unwrap_err();
+        let has_unused_promise = || one.objects(0).iter().any(|held| held.cell.is_outbid());
+        assert!(has_unused_promise());
+        one.change(0, &[1]).await;
+        one.until_moved(&simulation, 0).await;
+        assert!(!has_unused_promise());
+        assert_eq!(one.get(0, "key").await.unwrap(), BODY);
+    });
+}

@@ -1,0 +1,32 @@
+//! What the tests of `cluster` and of `store` begin with.
+
+use futures_util::TryStreamExt;
+use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectKey;
+use trellis_s3api::store::{ObjectReader, ObjectStore, Origin};
+use trellis_spec::layout::Member;
+use trellis_store::ClusterStore;
+
+pub(crate) fn member(number: u8) -> Member {
+    Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
+}
+
+pub(crate) fn origin() -> Origin {
+    Origin {
+        caller: AccessKey("caller".to_owned()),
+        invocation: None,
+    }
+}
+
+pub(crate) fn key(name: &str) -> ObjectKey {
+    ObjectKey::parse(name).unwrap()
+}
+
+/// The whole body of an object.
+pub(crate) async fn get(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<Vec<u8>, StoreError> {
+    let reader = store.get_object(bucket, &key(name)).await?;
+    let size = reader.info().size;
+    let pieces: Vec<_> = reader.read(0..size).try_collect().await?;
+    Ok(pieces.concat())
+}

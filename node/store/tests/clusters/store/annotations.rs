@@ -1,0 +1,92 @@
+//! Annotations take room while their object is there, and no longer.
+
+use trellis_env::simulation::Simulation;
+use trellis_s3api::body::Body;
+use trellis_s3api::error::{Exceeded, StoreError};
+use trellis_s3api::object::Metadata;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::settings::quota::Quota;
+use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
+use trellis_s3api::store::{CopyObject, ObjectStore};
+
+use super::collection::{Cluster, LONG, bytes, names};
+use crate::fixtures::key;
+
+impl Cluster {
+    async fn annotate(&self, of: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
+        let put = PutAnnotation {
+            name: AnnotationName::parse(name).unwrap(),
+            object: WriteCondition::none(),
+        };
+        let (of, text) = (key(of), Body::from_bytes(text.to_vec()));
+        let put = self.stores[0].put_annotation(&self.origin, &self.bucket, &of, put, text);
+        put.await.map(drop)
+    }
+
+    async fn copy_to(&self, from: &str, to: &str) -> Result<(), StoreError> {
+        let source = self.stores[1].get_object(&self.bucket, &key(from)).await?;
+        let copy = CopyObject {
+            metadata: Metadata::default(),
+            condition: WriteCondition::none(),
+            checksum: None,
+            key: None,
+            annotations: AnnotationDirective::Copy,
+        };
+        let to = key(to);
+        let copied = self.stores[1].copy_object(&self.origin, source, &self.bucket, &to, copy);
+        copied.await.map(drop)
+    }
+
+    /// Bytes that the bucket holds.
+    async fn held(&self) -> u64 {
+        let usage = self.stores[2].usage(std::slice::from_ref(&self.bucket)).await;
+        usage[&self.bucket.id].bytes
+    }
+}
+
+#[test]
+fn the_space_of_annotations_comes_back() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let (old, new, copied) = (bytes(1, 2), bytes(2, 2), bytes(3, 1));
+        for name in ["a", "b"] {
+            cluster.put(name, b"x").await.unwrap();
+        }
+        cluster.annotate("a", "replaced", &old).await.unwrap();
+        cluster.annotate("a", "replaced", &new).await.unwrap();
+        cluster.annotate("a", "small", b"text").await.unwrap();
+        cluster.annotate("b", "copied", &copied).await.unwrap();
+        cluster.copy_to("b", "copy").await.unwrap();
+        cluster.delete("b").await.unwrap();
+        cluster.sleep(LONG).await;
+        let kept = [&new[..], &copied].concat();
+        assert_eq!(cluster.stored(&[0, 1, 2]), names(&kept));
+        assert_eq!(cluster.held().await, 2 + 4 + kept.len() as u64);
+        cluster.put("a", b"y").await.unwrap();
+        cluster.delete("copy").await.unwrap();
+        cluster.sleep(LONG).await;
+        assert!(cluster.stored(&[0, 1, 2]).is_empty());
+        assert_eq!(cluster.held().await, 1);
+    });
+}
+
+#[test]
+fn annotations_count_for_the_quota() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.put("a", b"x").await.unwrap();
+        let quota = Quota {
+            objects: Some(1),
+            bytes: Some(101),
+        };
+        cluster.stores[0].set_quota(&cluster.bucket, &quota).await.unwrap();
+        let full = Err(StoreError::QuotaExceeded(Exceeded::Bytes(101)));
+        assert_eq!(cluster.annotate("a", "text", &[7; 100]).await, Ok(()));
+        assert_eq!(
+            cluster.annotate("a", "text", &[8; 100]).await,
+            Ok(()),
+            "it gets no fuller"
+        );
+        assert_eq!(cluster.annotate("a", "more", b"x").await, full);
+    });
+}

@@ -1,0 +1,468 @@
+//! The space of what is dead comes back, and nothing else goes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use trellis_cluster::{Collector, Limits, Target};
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::scan::UploadId;
+use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_spec::layout::{Layout, Member, initial};
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, BlockName, Body, Manifest, Object, Row};
+use trellis_storage::{MemoryBlockDisk, MemoryDisk};
+use trellis_store::ClusterStore;
+use trellis_store::common::index::BucketIndex;
+
+use super::start;
+use crate::fixtures::{get, key, member, origin};
+
+const BLOCK_BYTES: usize = 64 << 10;
+/// Longer than uploads are valid, clocks may differ, a grace lasts, and some rounds take.
+pub(super) const LONG: Duration = Duration::from_secs(120);
+
+pub(crate) fn limits() -> Limits {
+    Limits {
+        inline_max_bytes: 1 << 10,
+        block_bytes: BLOCK_BYTES,
+        part_min_bytes: 1,
+        upload_valid_s: 30,
+        upload_least_s: 10,
+        clock_skew_max_ms: 1_000,
+        completion_valid_ms: 5_000,
+        collect_pause_ms: 1_000,
+        collect_grace_ms: 5_000,
+        collect_steps_per_s: 20,
+        ..Limits::default()
+    }
+}
+
+/// Three nodes that crash and come back with what is on their disks.
+pub(super) struct Cluster {
+    pub(super) simulation: Simulation,
+    pub(super) network: SimulatedNetwork,
+    limits: Limits,
+    pub(super) layout: Layout,
+    pub(super) members: Vec<Member>,
+    pub(crate) nodes: Vec<SimulatedNode>,
+    pub(super) rows: Vec<MemoryDisk>,
+    pub(crate) blocks: Vec<MemoryBlockDisk>,
+    pub(crate) stores: Vec<ClusterStore>,
+    pub(crate) origin: Origin,
+    pub(crate) bucket: BucketInfo,
+}
+
+impl Cluster {
+    pub(crate) async fn start(simulation: Simulation) -> Self {
+        Cluster::start_with(simulation, limits()).await
+    }
+
+    pub(super) async fn start_with(simulation: Simulation, limits: Limits) -> Self {
+        Cluster::of_size(simulation, limits, 3).await
+    }
+
+    /// Up to six nodes, with three replicas.
+    pub(super) async fn of_size(simulation: Simulation, limits: Limits, count: usize) -> Self {
+        let network = SimulatedNetwork::new(&simulation, Faults::none());
+        let members: Vec<Member> = (1..).take(count).map(member).collect();
+        let layout = initial(members.clone(), 3, 16).unwrap();
+        let names = ["one", "two", "three", "four", "five", "six"].into_iter().take(count);
+        let nodes: Vec<SimulatedNode> = names.map(|name| simulation.node(name)).collect();
+        let rows: Vec<MemoryDisk> = (0..count).map(|_| MemoryDisk::new()).collect();
+        let blocks: Vec<MemoryBlockDisk> = (0..count).map(|_| MemoryBlockDisk::new()).collect();
+        let origin = origin();
+        let boot = |at: usize| {
+            let disks = (&rows[at], &blocks[at]);
+            boot(&network, &nodes[at], &limits, &layout, &members[at], disks)
+        };
+        let stores: Vec<ClusterStore> = (0..count).map(boot).collect();
+        let name = BucketName::parse("bucket").unwrap();
+        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        Cluster {
+            simulation,
+            network,
+            limits,
+            layout,
+            members,
+            nodes,
+            rows,
+            blocks,
+            stores,
+            origin,
+            bucket,
+        }
+    }
+
+    pub(super) fn restart(&mut self, at: usize) {
+        self.nodes[at] = self.nodes[at].restart();
+        self.rows[at].crash();
+        let (node, member) = (&self.nodes[at], &self.members[at]);
+        let disks = (&self.rows[at], &self.blocks[at]);
+        self.stores[at] = boot(&self.network, node, &self.limits, &self.layout, member, disks);
+    }
+
+    pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        let body = Incoming::from_bytes(bytes.to_vec());
+        self.stores[0]
+            .put_object(&self.origin, &self.bucket, &key(name), PutObject::default(), body)
+            .await
+            .map(|_| ())
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
+        let condition = WriteCondition::none();
+        self.stores[0]
+            .delete_object(&self.origin, &self.bucket, &key(name), condition)
+            .await
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
+        get(&self.stores[1], &self.bucket, name).await
+    }
+
+    pub(crate) async fn begin(&self, name: &str) -> UploadId {
+        self.stores[0]
+            .create_upload(&self.origin, &self.bucket, &key(name), NewUpload::default())
+            .await
+            .unwrap()
+    }
+
+    pub(crate) async fn part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
+        let target = PartTarget {
+            key: key(name),
+            upload: upload.clone(),
+            number,
+        };
+        let body = Incoming::from_bytes(bytes.to_vec());
+        let stored = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
+        stored.await.unwrap()
+    }
+
+    pub(crate) async fn complete(&self, name: &str, upload: &UploadId, parts: &[PartInfo]) {
+        let named = |part: &PartInfo| NamedPart {
+            number: part.number,
+            etag: part.etag.clone(),
+            checksum: None,
+        };
+        let completion = Completion {
+            parts: parts.iter().map(named).collect(),
+            ..Completion::default()
+        };
+        let condition = WriteCondition::none();
+        self.stores[0]
+            .complete_upload(&self.origin, &self.bucket, &key(name), upload, completion, condition)
+            .await
+            .unwrap();
+    }
+
+    /// The first page of an object's manifest.
+    async fn page(&self, name: &str) -> Address {
+        let object = self
+            .live(BucketIndex::of(&self.bucket).object(&key(name)).address)
+            .await;
+        match object {
+            Some(Row::Object(Object {
+                body: Body::Paged(pages),
+                ..
+            })) => Address::manifest(pages.manifest, 0),
+            other => panic!("no manifest: {other:?}"),
+        }
+    }
+
+    async fn live(&self, address: Address) -> Option<Row> {
+        let target = Target::of(address);
+        let read = self.stores[1].coordinator.read(&target, Fetch::Head).await;
+        read.unwrap().into_live()
+    }
+
+    /// Which blocks are on any of these nodes' disks.
+    pub(crate) fn stored(&self, nodes: &[usize]) -> BTreeSet<BlockName> {
+        nodes.iter().flat_map(|at| self.blocks[*at].names()).collect()
+    }
+
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        self.simulation.sleep(duration).await;
+    }
+}
+
+fn boot(
+    network: &SimulatedNetwork,
+    node: &SimulatedNode,
+    limits: &Limits,
+    layout: &Layout,
+    member: &Member,
+    disks: (&MemoryDisk, &MemoryBlockDisk),
+) -> ClusterStore {
+    let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
+    let collector = Collector::new(store.coordinator.clone());
+    env.spawner.spawn("collector", Box::pin(collector.run()));
+    env.spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
+    env.spawner
+        .spawn("lifecycle", Box::pin(store.clone().carry_out_lifecycles()));
+    store
+}
+
+/// Bytes of some blocks that are all different, and different for each seed.
+pub(crate) fn bytes(seed: u8, blocks: usize) -> Vec<u8> {
+    let block = |number: usize| {
+        let mut block = vec![seed; BLOCK_BYTES];
+        block[..8].copy_from_slice(&number.to_le_bytes());
+        block
+    };
+    (0..blocks).map(block).collect::<Vec<_>>().concat()
+}
+
+pub(crate) fn names(bytes: &[u8]) -> BTreeSet<BlockName> {
+    bytes.chunks(BLOCK_BYTES).map(BlockName::of).collect()
+}
+
+#[test]
+fn what_is_overwritten_or_deleted_goes_and_what_is_current_stays() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let (old, new, gone) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
+        cluster.put("a", &old).await.unwrap();
+        cluster.put("a", &new).await.unwrap();
+        cluster
+            .put("shared", &[&old[..BLOCK_BYTES], &new[..BLOCK_BYTES]].concat())
+            .await
+            .unwrap();
+        cluster.put("b", &gone).await.unwrap();
+        cluster.delete("b").await.unwrap();
+        assert!(cluster.stored(&[0, 1, 2]).is_superset(&names(&gone)));
+        cluster.sleep(LONG).await;
+        let mut expected = names(&new);
+        expected.extend(names(&old[..BLOCK_BYTES]));
+        assert_eq!(cluster.stored(&[0, 1, 2]), expected);
+        assert_eq!(cluster.get("a").await.unwrap(), new);
+        cluster.get("shared").await.unwrap();
+    });
+}
+
+#[test]
+fn nothing_goes_before_its_time() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let old = bytes(1, 1);
+        cluster.put("a", &old).await.unwrap();
+        cluster.delete("a").await.unwrap();
+        // Valid for ten seconds and one at this size's rate, a second for clocks, five of grace.
+        cluster.sleep(Duration::from_secs(14)).await;
+        assert_eq!(cluster.stored(&[0]), names(&old));
+    });
+}
+
+#[test]
+fn a_node_that_was_away_catches_up() {
+    Simulation::run(3, |simulation| async move {
+        let mut cluster = Cluster::start(simulation).await;
+        let (old, new) = (bytes(1, 3), bytes(2, 1));
+        cluster.put("a", &old).await.unwrap();
+        cluster.put("b", &new).await.unwrap();
+        cluster.sleep(Duration::from_secs(5)).await;
+        cluster.nodes[2].crash();
+        cluster.delete("a").await.unwrap();
+        cluster.sleep(LONG).await;
+        assert_eq!(cluster.stored(&[0, 1]), names(&new));
+        assert!(cluster.stored(&[2]).is_superset(&names(&old)));
+        cluster.restart(2);
+        // Its own row still names the object: that is doubted now and then.
+        cluster.sleep(LONG * 4).await;
+        assert_eq!(cluster.stored(&[2]), names(&new));
+    });
+}
+
+#[test]
+fn what_dies_faster_than_it_is_set_to_go_does_not_pile_up() {
+    const PER_S: u32 = 20;
+    /// How many seconds' worth of it may lie there: some pass before anything may go.
+    const SECONDS: u32 = 100;
+    Simulation::run(8, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        for number in 0..4 * SECONDS * PER_S {
+            let mut body = vec![1; 2 << 10];
+            body[..4].copy_from_slice(&number.to_le_bytes());
+            cluster.put("again and again", &body).await.unwrap();
+            cluster.sleep(Duration::from_secs(1) / PER_S).await;
+        }
+        let stored = cluster.stored(&[0]).len();
+        assert!(stored < (SECONDS * PER_S) as usize, "{stored} blocks");
+    });
+}
+
+#[test]
+fn a_download_that_lasts_too_long_ends_with_an_error() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let old = bytes(1, 40);
+        cluster.put("a", &old).await.unwrap();
+        let reader = cluster.stores[1].get_object(&cluster.bucket, &key("a")).await.unwrap();
+        let mut stream = reader.read(0..old.len() as u64);
+        let first = stream.next().await.unwrap().unwrap();
+        assert_eq!(first[..], old[..first.len()]);
+        cluster.delete("a").await.unwrap();
+        cluster.sleep(LONG).await;
+        let mut received = first.len();
+        let failed = loop {
+            match stream.next().await {
+                Some(Ok(piece)) => received += piece.len(),
+                Some(Err(error)) => break Some(error),
+                None => break None,
+            }
+        };
+        assert!(failed.is_some() && received < old.len());
+    });
+}
+
+#[test]
+fn a_download_of_parts_goes_on_for_the_grace_after_its_object_was_deleted() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let upload = cluster.begin("a").await;
+        let mut parts = Vec::new();
+        for number in 1..=20_u8 {
+            let part = bytes(number, 1);
+            parts.push(cluster.part("a", &upload, number.into(), &part).await);
+        }
+        cluster.complete("a", &upload, &parts).await;
+        cluster.sleep(LONG).await;
+        let reader = cluster.stores[1].get_object(&cluster.bucket, &key("a")).await.unwrap();
+        let size = reader.info().size;
+        let mut stream = reader.read(0..size);
+        let mut received = stream.next().await.unwrap().unwrap().len();
+        cluster.delete("a").await.unwrap();
+        // Some rounds of the collector, and less than the grace.
+        cluster.sleep(Duration::from_secs(4)).await;
+        while let Some(piece) = stream.next().await {
+            received += piece.unwrap().len();
+        }
+        assert_eq!(received as u64, size);
+    });
+}
+
+#[test]
+fn the_lists_of_blocks_go_with_their_object() {
+    const MANY: usize = 70;
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.put("whole", &bytes(1, MANY)).await.unwrap();
+        cluster.put("stays", &bytes(2, MANY)).await.unwrap();
+        let upload = cluster.begin("in parts").await;
+        let part = cluster.part("in parts", &upload, 1, &bytes(3, MANY)).await;
+        cluster.complete("in parts", &upload, &[part]).await;
+        let of_parts = cluster.page("in parts").await;
+        let Some(Row::Page(page)) = cluster.live(of_parts.clone()).await else {
+            panic!("no page");
+        };
+        let Manifest::Parts(parts) = page.listed else {
+            panic!("no parts");
+        };
+        let Some(Row::Part(part)) = cluster.live(parts[0].part.clone()).await else {
+            panic!("no part");
+        };
+        let Body::Paged(of_part) = part.body else {
+            panic!("a short part");
+        };
+        let pages = [
+            cluster.page("whole").await,
+            of_parts,
+            Address::manifest(of_part.manifest, 0),
+        ];
+        let stays = cluster.page("stays").await;
+        cluster.sleep(LONG).await;
+        for page in &pages {
+            assert!(cluster.live(page.clone()).await.is_some(), "{page:?} is needed");
+        }
+        for name in ["whole", "in parts"] {
+            cluster.delete(name).await.unwrap();
+        }
+        cluster.sleep(LONG).await;
+        for page in pages {
+            assert_eq!(cluster.live(page).await, None);
+        }
+        assert!(cluster.live(stays).await.is_some());
+        assert_eq!(cluster.get("stays").await.unwrap(), bytes(2, MANY));
+    });
+}
+
+#[test]
+fn content_that_comes_again_while_it_is_collected_stays() {
+    for seed in 0..8 {
+        Simulation::run(seed, |simulation| async move {
+            let cluster = Cluster::start(simulation.clone()).await;
+            let content = bytes(1, 2);
+            for round in 0..12 {
+                let name = format!("a{round}");
+                cluster.put(&name, &content).await.unwrap();
+                cluster.delete(&name).await.unwrap();
+                cluster.sleep(simulation.draw_duration(Duration::from_secs(20))).await;
+            }
+            cluster.put("last", &content).await.unwrap();
+            cluster.sleep(LONG).await;
+            assert_eq!(cluster.get("last").await.unwrap(), content, "seed {seed}");
+            cluster.delete("last").await.unwrap();
+            cluster.sleep(LONG).await;
+            assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn parts_live_and_die_with_their_upload() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let (one, two, three) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
+        let upload = cluster.begin("a").await;
+        let parts = [
+            cluster.part("a", &upload, 1, &one).await,
+            cluster.part("a", &upload, 2, &two).await,
+        ];
+        let aborted = cluster.begin("a").await;
+        cluster.part("a", &aborted, 1, &three).await;
+        cluster.sleep(LONG).await;
+        assert_eq!(cluster.stored(&[0]).len(), 84, "uploads that nobody ended");
+        cluster.complete("a", &upload, &parts).await;
+        let (origin, bucket) = (&cluster.origin, &cluster.bucket);
+        let abort = cluster.stores[0]
+            .abort_upload(origin, bucket, &key("a"), &aborted)
+            .await;
+        abort.unwrap();
+        cluster.sleep(LONG).await;
+        let whole = [one, two].concat();
+        assert_eq!(cluster.stored(&[0, 1, 2]), names(&whole));
+        assert_eq!(cluster.get("a").await.unwrap(), whole);
+        cluster.put("a", b"small").await.unwrap();
+        cluster.sleep(LONG).await;
+        assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new());
+    });
+}
+
+#[test]
+fn a_crash_anywhere_in_the_middle_loses_nothing_and_forgets_nothing() {
+    for seed in 0..24 {
+        Simulation::run(seed, |simulation| async move {
+            let mut cluster = Cluster::start(simulation.clone()).await;
+            let (old, new) = (bytes(1, 3), bytes(2, 2));
+            cluster.put("a", &old).await.unwrap();
+            cluster.put("b", &new).await.unwrap();
+            cluster.put("a", &new).await.unwrap();
+            cluster.sleep(Duration::from_secs(9)).await;
+            for _ in 0..4 {
+                cluster.nodes[2].crash_after_polls(1 + simulation.draw(400));
+                cluster.sleep(simulation.draw_duration(Duration::from_secs(8))).await;
+                cluster.restart(2);
+            }
+            cluster.sleep(LONG * 4).await;
+            assert_eq!(cluster.stored(&[0, 1, 2]), names(&new), "seed {seed}");
+            assert_eq!(cluster.get("a").await.unwrap(), new, "seed {seed}");
+            assert_eq!(cluster.get("b").await.unwrap(), new, "seed {seed}");
+        });
+    }
+}

@@ -1,0 +1,58 @@
+//! What is certain before a body has come.
+
+use bytes::Bytes;
+use futures_util::stream;
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Etag, ObjectInfo};
+use trellis_s3api::store::{ObjectStore, Origin, PutObject};
+
+use super::collection::Cluster;
+use crate::fixtures::key;
+
+/// Enough that it is looked at the row first.
+const BODY_BYTES: usize = 4 << 20;
+
+impl Cluster {
+    async fn put_if(&self, invocation: &str, condition: &WriteCondition, body: Body) -> Result<ObjectInfo, StoreError> {
+        let origin = Origin {
+            invocation: Some(invocation.to_owned()),
+            ..self.origin.clone()
+        };
+        let put = PutObject {
+            condition: condition.clone(),
+            ..PutObject::default()
+        };
+        let name = key("object");
+        self.stores[0].put_object(&origin, &self.bucket, &name, put, body).await
+    }
+}
+
+/// A body that nobody may ask for.
+fn unread() -> Body {
+    let stream = stream::once(async { panic!("the body is read") });
+    Body::from_stream(Box::pin(stream), BODY_BYTES as u64)
+}
+
+#[test]
+fn a_write_whose_condition_does_not_hold_is_refused_before_its_body_is_read() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, Limits::default()).await;
+        let (create, body) = (WriteCondition::create(), Bytes::from(vec![7; BODY_BYTES]));
+        let other = WriteCondition::replace(Etag::parse("0123456789abcdef0123456789abcdef"));
+        let missing = cluster.put_if("first", &other, unread()).await;
+        assert_eq!(missing, Err(StoreError::NoSuchKey));
+        let written = cluster.put_if("first", &create, Body::from_bytes(body.clone())).await;
+        for condition in [&create, &other] {
+            let refused = cluster.put_if("second", condition, unread()).await;
+            assert_eq!(refused, Err(StoreError::PreconditionFailed));
+        }
+        // The client did not hear of its success, and asks again.
+        let again = cluster.put_if("first", &create, Body::from_bytes(body)).await;
+        assert!(written.is_ok());
+        assert_eq!(again, written);
+    });
+}

@@ -1,0 +1,428 @@
+//! Authenticated encryption: what the rows reveal, and what happens when they are altered.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use trellis_cluster::{ReplicaService, Scrubber, Target};
+use trellis_env::Boxed;
+use trellis_env::simulation::Simulation;
+use trellis_env::tags::table::INLINE_BODIES;
+use trellis_link::{Message, PeerId, Service};
+use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind};
+use trellis_s3api::encryption::{
+    BodyKey, ClusterKey, CustomerKey, DEFAULT_KEY, KeyRing, Method, Scheme, Seal, SecretKey,
+};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo};
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::scan::{Scan, UploadId};
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectReader, ObjectStore, PartTarget, PutObject};
+use trellis_spec::register::{Content, Fetch};
+use trellis_spec::row::{Address, Blob, BlockName, Body, Manifest, PartRef, Row};
+use trellis_storage::Change;
+use trellis_store::body::parts::stored_parts;
+use trellis_store::common::ids::upload_id;
+use trellis_store::common::index::BucketIndex;
+use trellis_store::common::support::CoordinatorExt;
+
+use super::collection::Cluster;
+use crate::fixtures::key;
+
+const CUSTOMER_KEY: [u8; 32] = [9; 32];
+
+fn customer() -> CustomerKey {
+    CustomerKey::new(CUSTOMER_KEY)
+}
+
+fn customer_method() -> Method {
+    let md5 = customer().md5().to_owned();
+    Method::Customer { md5 }
+}
+
+fn bytes(size: usize, seed: u8) -> Vec<u8> {
+    (0..size).map(|offset| (offset % 251) as u8 ^ seed).collect()
+}
+
+pub(super) fn completion(parts: &[PartInfo]) -> Completion {
+    let named = |part: &PartInfo| NamedPart {
+        number: part.number,
+        etag: part.etag.clone(),
+        checksum: part.checksums.first().copied(),
+    };
+    Completion {
+        parts: parts.iter().map(named).collect(),
+        ..Completion::default()
+    }
+}
+
+impl Cluster {
+    pub(super) async fn seal(&self, scheme: Scheme, method: Method) -> (Metadata, BodyKey) {
+        let wrapping = match method.key_name() {
+            Some(name) => self.stores[0].cluster_key(name, None).await.unwrap().unwrap(),
+            None => ClusterKey {
+                version: 0,
+                secret: SecretKey::new(CUSTOMER_KEY),
+            },
+        };
+        let (seal, key) = Seal::with_scheme(&self.stores[0], scheme, method, &wrapping);
+        let metadata = Metadata {
+            beside: seal.to_beside(),
+            ..Metadata::default()
+        };
+        (metadata, key)
+    }
+
+    async fn put_sealed(
+        &self,
+        name: &str,
+        (scheme, method): (Scheme, Method),
+        condition: WriteCondition,
+        bytes: &[u8],
+    ) -> Result<ObjectInfo, StoreError> {
+        let (metadata, body_key) = self.seal(scheme, method).await;
+        let body = Incoming::from_bytes(bytes.to_vec()).encrypted(Some(&body_key));
+        let put = PutObject { metadata, condition };
+        self.stores[0]
+            .put_object(&self.origin, &self.bucket, &key(name), put, body)
+            .await
+    }
+
+    async fn put_with_customer_key(&self, name: &str, bytes: &[u8]) -> ObjectInfo {
+        let how = (Scheme::Gcm, customer_method());
+        self.put_sealed(name, how, WriteCondition::none(), bytes).await.unwrap()
+    }
+
+    async fn get_with_customer_key(&self, name: &str) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
+        let mut reader = self.stores[1].get_object(&self.bucket, &key(name)).await?;
+        let seal = Seal::of(&reader.info().metadata).unwrap().unwrap();
+        reader.try_unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
+        let info = reader.info().clone();
+        let pieces: Vec<_> = reader.read(0..info.size).try_collect().await?;
+        Ok((info, pieces.concat()))
+    }
+
+    async fn begin_sealed(&self, name: &str, scheme: Scheme, checksum: Option<(Algorithm, ChecksumKind)>) -> UploadId {
+        let (metadata, _) = self.seal(scheme, customer_method()).await;
+        let new = NewUpload { metadata, checksum };
+        self.stores[0]
+            .create_upload(&self.origin, &self.bucket, &key(name), new)
+            .await
+            .unwrap()
+    }
+
+    async fn sealed_part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
+        let target = PartTarget {
+            key: key(name),
+            upload: upload.clone(),
+            number,
+        };
+        let body = Incoming::from_bytes(bytes.to_vec()).asking_for(Some(Algorithm::Crc32));
+        let body = body.with_customer_key(Some(customer()));
+        let stored = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
+        stored.await.unwrap()
+    }
+
+    async fn complete_sealed(
+        &self,
+        name: &str,
+        upload: &UploadId,
+        parts: &[PartInfo],
+        customer_key: Option<CustomerKey>,
+    ) -> Result<ObjectInfo, StoreError> {
+        let request = CompleteUpload {
+            upload: upload.clone(),
+            completion: Completion {
+                customer_md5: customer_key.as_ref().map(|key| key.md5().to_owned()),
+                ..completion(parts)
+            },
+            condition: WriteCondition::none(),
+            customer_key,
+        };
+        self.stores[0]
+            .complete_upload_with_key(&self.origin, &self.bucket, &key(name), request)
+            .await
+    }
+
+    fn address(&self, name: &str) -> Address {
+        BucketIndex::of(&self.bucket).object(&key(name)).address
+    }
+
+    async fn row(&self, address: &Address) -> Row {
+        let target = Target::of(address.clone());
+        let found = self.stores[2].coordinator.read(&target, Fetch::Full).await;
+        found.unwrap().into_live().unwrap()
+    }
+
+    /// Replaces a row on every replica, as someone with access to the disks could.
+    async fn overwrite(&self, address: &Address, row: Row) {
+        let (store, target) = (&self.stores[2], Target::of(address.clone()));
+        let written = store
+            .coordinator
+            .write(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
+        written.await.unwrap();
+    }
+}
+
+fn is_rejected<T>(result: &Result<T, StoreError>) -> bool {
+    matches!(result, Err(StoreError::Internal(text)) if text.contains("altered"))
+}
+
+#[test]
+fn rows_hold_no_checksum_etag_or_key_digest() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        assert_eq!(cluster.stores[0].scheme().await, Scheme::Gcm);
+        let named = Method::Named {
+            id: DEFAULT_KEY.to_owned(),
+            bucket_key: false,
+            context: None,
+        };
+        for method in [Method::Cluster, named, customer_method()] {
+            let customer_key = method.key_name().is_none().then(customer);
+            let put = cluster.put_sealed("a", (Scheme::Gcm, method), WriteCondition::none(), b"1234");
+            let info = put.await.unwrap();
+            let checksum = Checksum::of(Algorithm::Crc64Nvme, b"1234");
+            assert_eq!(info.checksum.map(|sum| sum.value), Some(checksum));
+            let row = format!("{:?}", cluster.row(&cluster.address("a")).await);
+            for secret in [&checksum.to_base64()[..], info.etag.as_str(), customer().md5()] {
+                assert!(!row.contains(secret), "{secret} in {row}");
+            }
+            let name = key("a");
+            let head = cluster.stores[1].head_object_with_key(&cluster.bucket, &name, customer_key.as_ref());
+            assert_eq!(head.await, Ok(info));
+        }
+    });
+}
+
+#[test]
+fn listings_and_conditions_use_the_plaintext_etag() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let put = |condition| cluster.put_sealed("a", (Scheme::Gcm, Method::Cluster), condition, b"hello");
+        let etag = put(WriteCondition::none()).await.unwrap().etag;
+        assert_eq!(etag.as_str(), "5d41402abc4b2a76b9719d911017c592");
+        let scan = Scan {
+            prefix: String::new(),
+            from: Bound::Unbounded,
+            limit: 10,
+        };
+        let listed = cluster.stores[1].scan(&cluster.bucket, scan).await.unwrap().entries;
+        let checksum = Some((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
+        assert_eq!(
+            (&listed[0].etag, listed[0].size, listed[0].checksum),
+            (&etag, 5, checksum)
+        );
+        let if_match = |etag| WriteCondition {
+            if_match: Some(EtagSet::Of(vec![etag])),
+            if_none_match: None,
+        };
+        let other = put(if_match(Etag::of_md5([0; 16]))).await;
+        assert_eq!(other, Err(StoreError::PreconditionFailed));
+        put(if_match(etag)).await.unwrap();
+    });
+}
+
+#[test]
+fn an_altered_truncated_or_moved_object_is_rejected() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        for size in [100, 200_000] {
+            cluster.put_with_customer_key("a", &bytes(size, 1)).await;
+            cluster.put_with_customer_key("b", &bytes(size, 2)).await;
+            let address = cluster.address("a");
+            let (original, other) = (cluster.row(&address).await, cluster.row(&cluster.address("b")).await);
+            let mut altered = [(); 4].map(|()| original.clone());
+            let [emptied, exchanged, flipped, stripped] = altered.each_mut().map(|row| row.object_mut().unwrap());
+            emptied.size = 0;
+            exchanged.body = other.object().unwrap().body.clone();
+            match &mut flipped.body {
+                Body::Inline(inline) => {
+                    let mut stored = inline.bytes.as_deref().unwrap().to_vec();
+                    stored[7] ^= 1;
+                    (inline.digest, inline.bytes) = (BlockName::of(&stored), Some(Blob::from(&stored[..])));
+                }
+                Body::Blocks(blocks) => blocks.swap(0, 1),
+                Body::Paged(_) => panic!("the object is small"),
+            }
+            stripped.headers.remove("x-trellis-envelope").unwrap();
+            for (case, row) in altered.into_iter().chain([other]).enumerate() {
+                cluster.overwrite(&address, row).await;
+                assert!(is_rejected(&cluster.get_with_customer_key("a").await), "{size}, {case}");
+            }
+            cluster.overwrite(&address, original).await;
+            assert!(cluster.get_with_customer_key("a").await.unwrap().1 == bytes(size, 1));
+        }
+    });
+}
+
+/// A node that sends altered data for the last block of an object, as it would if the checksums had been altered too.
+struct AlteringService(ReplicaService);
+
+impl Service for AlteringService {
+    fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
+        let reply = self.0.serve(from, message);
+        Box::pin(async move {
+            let Message { head, body } = reply.await;
+            let mut body = body.to_vec();
+            // The first block stays intact, so that the read fails after it has returned some data.
+            if body.len() < 60_000 && !body.is_empty() {
+                body[0] ^= 1;
+            }
+            let body = body.into();
+            Message { head, body }
+        })
+    }
+}
+
+#[test]
+fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
+    Simulation::run(30, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let (small, large) = (bytes(100, 1), bytes(150_000, 2));
+        cluster.put_with_customer_key("inline", &small).await;
+        cluster.put_with_customer_key("blocks", &large).await;
+        let upload = cluster.begin_sealed("parts", Scheme::Gcm, None).await;
+        let parts = [
+            cluster.sealed_part("parts", &upload, 1, &large).await,
+            cluster.sealed_part("parts", &upload, 2, &small).await,
+        ];
+        let completed = cluster.complete_sealed("parts", &upload, &parts, Some(customer()));
+        completed.await.unwrap();
+        cluster.sleep(Duration::from_secs(1)).await;
+
+        // The reading node has altered inline bodies and no blocks, and one of its peers alters blocks.
+        let rows = &cluster.stores[1].coordinator.replica.cells().rows;
+        let bodies = rows.scan(&[INLINE_BODIES], &[INLINE_BODIES + 1], usize::MAX).unwrap();
+        assert_eq!(bodies.value.len(), 2);
+        for (key, body) in bodies.value.clone() {
+            let altered = [&[!body[0]][..], &body[1..]].concat();
+            rows.apply(vec![(key, Change::Put(altered.into()))]).unwrap();
+        }
+        for name in cluster.blocks[1].names() {
+            cluster.blocks[1].lose(name);
+        }
+        let serve = |at: usize, alters: bool| {
+            let service = ReplicaService::new(cluster.stores[at].coordinator.replica.clone());
+            let service: Arc<dyn Service> = match alters {
+                true => Arc::new(AlteringService(service)),
+                false => Arc::new(service),
+            };
+            let id = PeerId(cluster.members[at].key);
+            cluster.network.attach(&cluster.nodes[at], id, service)
+        };
+        for altering in [0, 2] {
+            let _endpoints = [0, 2].map(|at| serve(at, at == altering));
+            let both = [&large[..], &small].concat();
+            for (name, expected) in [("inline", &small), ("blocks", &large), ("parts", &both)] {
+                assert!(
+                    cluster.get_with_customer_key(name).await.unwrap().1 == *expected,
+                    "{name}"
+                );
+            }
+        }
+        let _endpoints = [0, 2].map(|at| serve(at, true));
+        assert!(cluster.get_with_customer_key("blocks").await.is_err());
+
+        // The reads have listed the altered inline bodies for repair.
+        let coordinator = cluster.stores[1].coordinator.clone();
+        let scrubber = Scrubber::new(coordinator.clone());
+        coordinator.env.spawner.spawn("scrubber", Box::pin(scrubber.run()));
+        cluster.sleep(Duration::from_secs(5)).await;
+        let repaired = rows.scan(&[INLINE_BODIES], &[INLINE_BODIES + 1], usize::MAX).unwrap();
+        assert_eq!(repaired.value, bodies.value);
+    });
+}
+
+#[test]
+fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        for customer_key in [Some(customer()), None] {
+            let upload = cluster.begin_sealed("a", Scheme::Gcm, None).await;
+            cluster.sealed_part("a", &upload, 1, &bytes(100, 0)).await;
+            let stored = stored_parts(&cluster.stores[0].coordinator, upload_id(&upload).unwrap(), 0, 10).await;
+            let earlier = stored.unwrap().0.remove(&1).unwrap().remove(0);
+            let earlier_row = cluster.row(&earlier.address).await;
+            let first = cluster.sealed_part("a", &upload, 1, &bytes(100, 1)).await;
+            let second = cluster.sealed_part("a", &upload, 2, &bytes(100, 2)).await;
+            let parts = [first, second];
+            cluster
+                .complete_sealed("a", &upload, &parts, customer_key)
+                .await
+                .unwrap();
+            let (_, read) = cluster.get_with_customer_key("a").await.unwrap();
+            assert!(read == [bytes(100, 1), bytes(100, 2)].concat());
+
+            let object = cluster.row(&cluster.address("a")).await;
+            let Body::Paged(pages) = &object.object().unwrap().body else {
+                panic!("a multipart object has a manifest")
+            };
+            let address = Address::manifest(pages.manifest, 0);
+            let Row::Page(page) = cluster.row(&address).await else {
+                panic!("a manifest has pages")
+            };
+            let Manifest::Parts(listed) = page.listed.clone() else {
+                panic!("the page lists parts")
+            };
+            let [first, second] = <[PartRef; 2]>::try_from(listed).unwrap();
+            let replaced = PartRef {
+                part: earlier.address,
+                op: earlier.op,
+                ..first.clone()
+            };
+            for listed in [
+                vec![second.clone(), first.clone()],
+                vec![first.clone()],
+                vec![replaced, second],
+            ] {
+                let mut page = page.clone();
+                page.listed = Manifest::Parts(listed);
+                cluster.overwrite(&address, Row::Page(page)).await;
+                assert!(is_rejected(&cluster.get_with_customer_key("a").await));
+            }
+            cluster.overwrite(&address, Row::Page(page)).await;
+            cluster.overwrite(&first.part, earlier_row).await;
+            assert!(is_rejected(&cluster.get_with_customer_key("a").await));
+        }
+    });
+}
+
+#[test]
+fn multipart_checksums_need_the_customer_key_in_both_schemes() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let content = [bytes(140_000, 1), bytes(10, 2)];
+        for scheme in [Scheme::Ctr, Scheme::Gcm] {
+            let agreed = Some((Algorithm::Crc32, ChecksumKind::FullObject));
+            let upload = cluster.begin_sealed("a", scheme, agreed).await;
+            let parts = [
+                cluster.sealed_part("a", &upload, 1, &content[0]).await,
+                cluster.sealed_part("a", &upload, 2, &content[1]).await,
+            ];
+            for customer_key in [Some(customer()), None] {
+                let (store, name) = (&cluster.stores[1], key("a"));
+                let listed = store.list_parts_with_key(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
+                let listed = listed.await.unwrap().parts;
+                assert_eq!(listed[1].etag, parts[1].etag);
+                let is_readable = scheme == Scheme::Ctr || customer_key.is_some();
+                let expected = is_readable.then(|| Checksum::of(Algorithm::Crc32, &content[1]));
+                assert_eq!(listed[1].checksum(Algorithm::Crc32), expected);
+            }
+            for wrong in [None, Some(CustomerKey::new([1; 32]))] {
+                let rejected = cluster.complete_sealed("a", &upload, &parts, wrong).await;
+                assert!(matches!(rejected, Err(StoreError::InvalidRequest(_))), "{rejected:?}");
+            }
+            let complete = || cluster.complete_sealed("a", &upload, &parts, Some(customer()));
+            let info = complete().await.unwrap();
+            let checksum = Checksum::of(Algorithm::Crc32, &content.concat());
+            assert_eq!(info.checksum.map(|sum| sum.value), Some(checksum));
+            assert_eq!(info.parts[1].checksum, parts[1].checksum(Algorithm::Crc32));
+            assert_eq!(complete().await.as_ref(), Ok(&info), "a retry");
+            assert!(cluster.get_with_customer_key("a").await == Ok((info, content.concat())));
+        }
+    });
+}

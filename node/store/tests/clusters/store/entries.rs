@@ -1,0 +1,34 @@
+//! What the cluster keeps under names.
+
+use trellis_env::simulation::Simulation;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+
+use super::three;
+
+#[test]
+fn an_entry_is_changed_only_by_who_read_it_last() {
+    Simulation::run(1, |simulation| async move {
+        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let text = |text: &str| Some(text.as_bytes().into());
+        assert!(stores[0].change_entry("token", "a", None, text("1")).await.unwrap());
+        assert!(!stores[1].change_entry("token", "a", None, text("2")).await.unwrap());
+        assert!(stores[1].change_entry("token-2", "b", None, text("3")).await.unwrap());
+
+        let first = stores[1].entry("token", "a").await.unwrap().unwrap();
+        let made_by = Some(first.made_by);
+        assert!(stores[1].change_entry("token", "a", made_by, text("4")).await.unwrap());
+        assert!(!stores[2].change_entry("token", "a", made_by, None).await.unwrap());
+        let listed = stores[2].entries("token").await.unwrap();
+        assert_eq!(listed, [("a".to_owned(), b"4".as_slice().into())]);
+
+        let second = stores[2].entry("token", "a").await.unwrap().unwrap();
+        assert!(
+            stores[2]
+                .change_entry("token", "a", Some(second.made_by), None)
+                .await
+                .unwrap()
+        );
+        assert_eq!(stores[0].entry("token", "a").await.unwrap(), None);
+        assert!(stores[0].entries("token").await.unwrap().is_empty());
+    });
+}

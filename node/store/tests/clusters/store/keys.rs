@@ -1,0 +1,168 @@
+//! Rotating the secrets of access keys, and the limits that child keys inherit.
+
+use std::time::Duration;
+
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_link::PeerId;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::bucket::{AccessKey, BucketName, Rate, Secret};
+use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_store::{KeyError, KeyRights, Provenance, RightChange};
+
+use super::{ClusterStore, member, three};
+
+/// What this node verifies signatures with.
+async fn secret(store: &ClusterStore, key: &AccessKey) -> Secret {
+    store.credential(key).await.unwrap().unwrap().secret
+}
+
+#[test]
+fn a_renewed_key_is_the_same_but_for_its_secret() {
+    Simulation::run(1, |simulation| async move {
+        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let old = stores[0].create_key("backups", true).await.unwrap();
+        let keys = stores[0].list_keys().await.unwrap();
+        // From here on all of them remember the old secret.
+        for store in &stores {
+            assert_eq!(secret(store, &old.id).await, old.secret);
+        }
+
+        let (key, new) = stores[1].renew_key(old.id.as_str()).await.unwrap();
+        assert_ne!(new, old.secret);
+        assert_eq!(secret(&stores[1], &old.id).await, new, "at once where it was renewed");
+        let remembered = Duration::from_millis(Limits::default().control_cache_ms);
+        simulation.sleep(remembered).await;
+        for store in &stores {
+            assert_eq!(secret(store, &old.id).await, new, "everywhere after a while");
+        }
+        assert_eq!(keys, [key]);
+        assert_eq!(stores[2].list_keys().await.unwrap(), keys);
+    });
+}
+
+#[test]
+fn of_two_renewals_at_once_one_shows_a_secret_and_it_works() {
+    for seed in 1..=8 {
+        Simulation::run(seed, |simulation| async move {
+            let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+            let id = stores[0].create_key("backups", true).await.unwrap().id;
+            // All three have it, also the one that was not waited for.
+            simulation.sleep(Duration::from_secs(1)).await;
+            let renewals = tokio::join!(stores[0].renew_key(id.as_str()), stores[1].renew_key(id.as_str()));
+            let shown = match renewals {
+                (Ok((_, shown)), Err(KeyError::RenewedMeanwhile(_))) => shown,
+                (Err(KeyError::RenewedMeanwhile(_)), Ok((_, shown))) => shown,
+                others => panic!("{others:?} under seed {seed}"),
+            };
+            assert_eq!(secret(&stores[2], &id).await, shown, "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_key_is_not_called_deleted_that_was_renewed_meanwhile() {
+    let met = (1..=40).filter(|seed| {
+        Simulation::run(*seed, |simulation| async move {
+            let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+            let id = stores[0].create_key("leaked", true).await.unwrap().id;
+            simulation.sleep(Duration::from_secs(1)).await;
+            let delete = async {
+                simulation
+                    .sleep(Duration::from_micros(500) * u32::try_from(*seed).unwrap())
+                    .await;
+                stores[1].delete_key(id.as_str()).await
+            };
+            let (renewed, deleted) = tokio::join!(stores[0].renew_key(id.as_str()), delete);
+            let is_there = stores[2].credential(&id).await.unwrap().is_some();
+            match deleted {
+                Ok(()) => assert!(!is_there),
+                Err(KeyError::RenewedMeanwhile(_)) => assert!(is_there && renewed.is_ok()),
+                Err(other) => panic!("{other:?}"),
+            }
+            is_there
+        })
+    });
+    assert!(met.count() > 0, "the deletion came first, always");
+}
+
+#[test]
+fn a_renewal_whose_outcome_is_unknown_can_be_repeated() {
+    const ONE_WAY: Duration = Duration::from_millis(500);
+    Simulation::run(1, |simulation| async move {
+        let faults = Faults {
+            delay_min: ONE_WAY,
+            jitter_max: Duration::ZERO,
+            ..Faults::none()
+        };
+        let network = SimulatedNetwork::new(&simulation, faults);
+        let stores = three(&simulation, &network);
+        let id = stores[0].create_key("backups", true).await.unwrap().id;
+        let cut = async {
+            // The key was read and the promises are there; the new secret is on its way to the others.
+            simulation.sleep(4 * ONE_WAY + ONE_WAY / 2).await;
+            for other in [2, 3] {
+                network.cut(PeerId(member(1).key), PeerId(member(other).key));
+            }
+        };
+        let (renewed, ()) = tokio::join!(stores[0].renew_key(id.as_str()), cut);
+        assert!(matches!(renewed, Err(KeyError::RenewalUnknown { .. })), "{renewed:?}");
+
+        network.heal();
+        let (_, shown) = stores[0].renew_key(id.as_str()).await.unwrap();
+        assert_eq!(secret(&stores[1], &id).await, shown);
+    });
+}
+
+#[test]
+fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
+    Simulation::run(1, |simulation| async move {
+        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let (store, name) = (&stores[0], BucketName::parse("photos").unwrap());
+        let parent = store.create_key("parent", true).await.unwrap().id;
+        let origin = Origin {
+            caller: parent.clone(),
+            invocation: None,
+        };
+        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
+        let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
+        // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it at once.
+        let child_rate = async || {
+            let rate = async |store: &ClusterStore| store.credential(&child).await.unwrap().map(|found| found.rate);
+            let local = rate(store).await;
+            simulation
+                .sleep(Duration::from_millis(Limits::default().control_cache_ms))
+                .await;
+            for store in &stores {
+                assert_eq!(rate(store).await, local);
+                assert_eq!(store.key_now(&child).await.unwrap().map(|key| key.rate), local);
+            }
+            local
+        };
+        assert_eq!(child_rate().await, Some(Rate::default()));
+
+        let limit = Rate {
+            requests: Some(5),
+            bytes: None,
+        };
+        store.limit_key(parent.as_str(), limit).await.unwrap();
+        assert_eq!(child_rate().await, Some(limit));
+
+        store.end_key(child.as_str(), Some(86_400)).await.unwrap();
+        store.end_key(parent.as_str(), Some(0)).await.unwrap();
+        assert_eq!(child_rate().await, None, "the earlier expiry applies");
+        store.end_key(parent.as_str(), None).await.unwrap();
+        assert_eq!(child_rate().await, Some(limit));
+
+        let successor = AccessKey("successor".to_owned());
+        store.change_right(&name, &successor, RightChange::Own).await.unwrap();
+        assert_eq!(child_rate().await, None, "the parent no longer owns the bucket");
+        store.delete_key(parent.as_str()).await.unwrap();
+        assert_eq!(child_rate().await, None);
+        assert!(store.list_effective_keys().await.unwrap()[0].suspended);
+
+        store.detach_key(child.as_str()).await.unwrap();
+        assert_eq!(child_rate().await, Some(Rate::default()));
+    });
+}

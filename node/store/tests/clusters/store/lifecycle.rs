@@ -1,0 +1,79 @@
+//! Lifecycle rules end what they are about, when it is time, and nothing that was written since.
+
+use std::time::Duration;
+
+use trellis_env::simulation::Simulation;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::ObjectStore;
+
+use super::collection::{Cluster, bytes, names};
+use super::unfinished::by_default;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl Cluster {
+    pub(super) async fn set_rules(&self, rules: Option<&str>) {
+        let document = rules.map(|rules| format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>"));
+        let change = SettingsChange::from([(Setting::Lifecycle, document)]);
+        let set = self.stores[0].change_settings(&self.origin, &self.bucket, change);
+        set.await.unwrap();
+    }
+
+    pub(super) async fn has(&self, name: &str) -> bool {
+        match self.get(name).await {
+            Ok(_) => true,
+            Err(StoreError::NoSuchKey) => false,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+#[test]
+fn what_is_due_ends_and_what_was_written_since_stays() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, by_default()).await;
+        let action = "<Status>Enabled</Status><Filter><Prefix>logs/</Prefix></Filter>";
+        cluster
+            .set_rules(Some(&format!(
+                "<Rule><ID>1</ID>{action}<Expiration><Days>2</Days></Expiration></Rule>\
+                 <Rule><ID>2</ID>{action}<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation>\
+                 </AbortIncompleteMultipartUpload></Rule>"
+            )))
+            .await;
+        let (old, kept) = (bytes(1, 2), bytes(2, 2));
+        for (name, content) in [("logs/old", &old), ("logs/new", &kept), ("else", &kept)] {
+            cluster.put(name, content).await.unwrap();
+        }
+        let upload = cluster.begin("logs/upload").await;
+        cluster.part("logs/upload", &upload, 1, &bytes(3, 1)).await;
+        cluster.sleep(DAY + DAY / 2).await;
+        assert!(cluster.has("logs/old").await && cluster.has("logs/new").await);
+        // The same bytes once more: its days begin again.
+        cluster.put("logs/new", &kept).await.unwrap();
+
+        cluster.sleep(DAY + DAY / 2 + 2 * HOUR).await;
+        assert!(!cluster.has("logs/old").await && cluster.has("logs/new").await);
+        cluster.sleep(2 * DAY).await;
+        assert!(!cluster.has("logs/new").await && cluster.has("else").await);
+        assert_eq!(cluster.stored(&[0, 1, 2]), names(&kept), "the upload is over as well");
+    });
+}
+
+#[test]
+fn rules_that_are_taken_back_end_nothing() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, by_default()).await;
+        let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
+        cluster.set_rules(Some(rule)).await;
+        cluster.put("a", &bytes(1, 1)).await.unwrap();
+        cluster.sleep(DAY / 2).await;
+        cluster.set_rules(None).await;
+        cluster.sleep(3 * DAY).await;
+        assert!(cluster.has("a").await);
+        cluster.set_rules(Some(rule)).await;
+        cluster.sleep(2 * HOUR).await;
+        assert!(!cluster.has("a").await);
+    });
+}

@@ -1,0 +1,56 @@
+//! How far an upload reads ahead of what is stored.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_spec::layout::initial;
+use trellis_storage::{MemoryBlockDisk, MemoryDisk};
+
+use super::start;
+use crate::fixtures::{key, member, origin};
+
+const BLOCK_BYTES: usize = 1 << 18;
+const BLOCKS: u8 = 6;
+
+/// How many blocks an upload reads before the first is on disk, where the node has memory for so many.
+fn read_at_once(memory_blocks: usize) -> usize {
+    Simulation::run(1, |simulation| async move {
+        let limits = Limits {
+            block_bytes: BLOCK_BYTES,
+            blocks_in_flight_bytes: memory_blocks * BLOCK_BYTES,
+            ..Limits::default()
+        };
+        let network = SimulatedNetwork::new(&simulation, Faults::none());
+        let layout = initial(vec![member(1)], 1, 16).unwrap();
+        let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
+        let store = start(&network, &simulation.node("one"), &limits, &layout, &member(1), disks);
+        let (origin, name) = (origin(), BucketName::parse("large").unwrap());
+        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+
+        let times = Arc::new(Mutex::new(Vec::new()));
+        let noted = times.clone();
+        let blocks = stream::iter(0..BLOCKS).map(move |number| {
+            noted.lock().unwrap().push(simulation.now());
+            Ok(Bytes::from(vec![number; BLOCK_BYTES]))
+        });
+        let size = u64::from(BLOCKS) * BLOCK_BYTES as u64;
+        let (key, body) = (key("large"), Body::from_stream(Box::pin(blocks), size));
+        let stored = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
+        assert_eq!(stored.await.unwrap().size, size);
+
+        let times = times.lock().unwrap();
+        times.iter().filter(|time| **time == times[0]).count()
+    })
+}
+
+#[test]
+fn an_upload_reads_no_further_block_while_the_memory_for_blocks_is_full() {
+    assert_eq!([1, 2, 64].map(read_at_once), [1, 2, usize::from(BLOCKS)]);
+}

@@ -1,0 +1,103 @@
+//! Three nodes in memory, under a seed: the conformance suite, what operations cost in time and memory, what is collected, uploads that
+//! nobody finishes, and access keys.
+
+mod annotations;
+mod bodies_on_disk;
+mod collection;
+mod collection_on_disk;
+mod conditions;
+mod encryption;
+mod entries;
+mod events;
+mod full_disk;
+mod key_deletion;
+mod keys;
+mod lifecycle;
+mod lifecycle_versions;
+mod locked_versions;
+mod memory;
+mod quota;
+mod races;
+mod read_modes;
+mod restore;
+mod rights;
+mod round_trips;
+mod search;
+mod secrets;
+mod shards;
+mod unfinished;
+mod versions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trellis_cluster::{Coordinator, Limits, Replica, ReplicaService};
+use trellis_env::simulation::{SimulatedNode, Simulation};
+use trellis_link::PeerId;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::bucket::AccessKey;
+use trellis_s3api::store::conformance::run_all;
+use trellis_spec::layout::{Knowledge, Layout, Member, initial};
+use trellis_spec::peer::Peer;
+use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
+use trellis_store::{ClusterStore, SecretWrapping};
+
+use crate::fixtures::member;
+
+/// The store of a node on these disks; nothing runs in the background.
+fn start(
+    network: &SimulatedNetwork,
+    node: &SimulatedNode,
+    limits: &Limits,
+    layout: &Layout,
+    member: &Member,
+    (rows, blocks): (&MemoryDisk, &MemoryBlockDisk),
+) -> ClusterStore {
+    let env = node.env();
+    let flush = Flush::After {
+        least: Duration::from_micros(100),
+        most: Duration::from_millis(3),
+    };
+    let (rows, _) = MemoryRows::open(rows, env.clone(), flush).unwrap();
+    let peer = Peer {
+        me: member.id,
+        knowledge: Knowledge::of(layout.clone()),
+    };
+    let blocks = Arc::new(MemoryBlocks::open(blocks, env.clone(), Duration::from_millis(2)));
+    let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
+    let service = Arc::new(ReplicaService::new(replica.clone()));
+    let network = network.attach(node, PeerId(member.key), service);
+    ClusterStore::new(
+        Arc::new(Coordinator::new(env, limits.clone(), replica, network)),
+        SecretWrapping::new(&[7; 32]),
+    )
+}
+
+/// Three nodes, each in a zone of its own.
+fn three(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
+    let limits = Limits {
+        block_bytes: 1 << 18,
+        ..Limits::default()
+    };
+    three_with(simulation, network, &limits)
+}
+
+fn three_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
+    let members: Vec<Member> = (1..=3).map(member).collect();
+    let layout = initial(members.clone(), 3, 16).unwrap();
+    let fresh = |(name, member)| {
+        let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
+        start(network, &simulation.node(name), limits, &layout, member, disks)
+    };
+    ["one", "two", "three"].into_iter().zip(&members).map(fresh).collect()
+}
+
+#[test]
+fn three_nodes_pass_the_conformance_suite() {
+    let violations = Simulation::run(1, |simulation| async move {
+        let network = SimulatedNetwork::new(&simulation, Faults::none());
+        let stores = three(&simulation, &network);
+        run_all(&stores[0], &AccessKey("caller".to_owned())).await
+    });
+    assert_eq!(violations, vec![]);
+}

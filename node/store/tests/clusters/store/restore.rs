@@ -1,0 +1,425 @@
+//! Point-in-time restore. A page has 8 versions in these tests.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use futures_util::future::join;
+use trellis_env::simulation::Simulation;
+use trellis_s3api::body::Body;
+use trellis_s3api::encryption::{Method, Scheme};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::front::document::Kind;
+use trellis_s3api::object::Metadata;
+use trellis_s3api::object::lock::Mode;
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::exposure::block_public_access;
+use trellis_s3api::settings::lifecycle::DAY_MS;
+use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
+use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_store::common::support::CoordinatorExt;
+use trellis_store::{RestoreGroup, RestorePage, RestoreRequest};
+
+use super::collection::{Cluster, bytes};
+use crate::fixtures::key;
+
+impl Cluster {
+    async fn with_restorable_bucket(simulation: Simulation) -> Cluster {
+        let cluster = Cluster::start(simulation).await;
+        cluster
+            .store_setting(Setting::Versioning, Versioning::Enabled.document())
+            .await;
+        cluster
+    }
+
+    async fn store_setting(&self, setting: Setting, document: Option<String>) {
+        let change = [(setting, document)].into();
+        self.stores[0]
+            .change_settings(&self.origin, &self.bucket, change)
+            .await
+            .unwrap();
+    }
+
+    /// A request to restore to a time between the previous write and the next one.
+    async fn restore_point(&self) -> RestoreRequest {
+        self.sleep(Duration::from_secs(1)).await;
+        let to_ms = self.stores[0].coordinator.now_ms();
+        self.sleep(Duration::from_secs(1)).await;
+        RestoreRequest {
+            to_ms,
+            ..RestoreRequest::default()
+        }
+    }
+
+    /// Requests all remaining pages, and merges them.
+    async fn restore_all(&self, request: &RestoreRequest) -> RestorePage {
+        let (mut all, mut request) = (RestorePage::default(), request.clone());
+        loop {
+            let page = self.stores[2].restore_page(&self.bucket, &request).await.unwrap();
+            all.totals.add(page.totals);
+            all.failures.extend(page.failures);
+            request.cursor = page.cursor;
+            if request.cursor.is_none() {
+                return all;
+            }
+        }
+    }
+
+    async fn every_version(&self) -> Vec<ListedVersion> {
+        let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        while let Some(from) = next {
+            let (prefix, limit) = (String::new(), 1000);
+            let page = self.stores[1].scan_versions(&self.bucket, VersionScan { prefix, from, limit });
+            let page = page.await.unwrap();
+            versions.extend(page.entries);
+            next = page.resume;
+        }
+        versions
+    }
+
+    async fn put_body(&self, name: &str, metadata: Metadata, body: Body) {
+        let (key, put) = (
+            key(name),
+            PutObject {
+                metadata,
+                ..PutObject::default()
+            },
+        );
+        self.stores[0]
+            .put_object(&self.origin, &self.bucket, &key, put, body)
+            .await
+            .unwrap();
+    }
+}
+
+fn group(bytes: u64, keys: &[&str]) -> RestoreGroup {
+    let (objects, sample) = (keys.len() as u64, keys.iter().map(ToString::to_string).collect());
+    RestoreGroup { objects, bytes, sample }
+}
+
+#[test]
+fn restore_makes_the_earlier_state_current_and_removes_no_version() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.put("p/unversioned", b"old").await.unwrap();
+        cluster
+            .store_setting(Setting::Versioning, Versioning::Enabled.document())
+            .await;
+        for name in ["outside", "p/deleted", "p/overwritten", "p/recreated", "p/same"] {
+            cluster.put(name, b"older").await.unwrap();
+            cluster.put(name, b"old").await.unwrap();
+        }
+        cluster.delete("p/recreated").await.unwrap();
+        let prefix = "p/".to_owned();
+        let request = RestoreRequest {
+            prefix,
+            ..cluster.restore_point().await
+        };
+        for name in [
+            "outside",
+            "p/created",
+            "p/overwritten",
+            "p/recreated",
+            "p/temporary",
+            "p/unversioned",
+        ] {
+            cluster.put(name, b"newer").await.unwrap();
+        }
+        cluster.delete("p/deleted").await.unwrap();
+        cluster.delete("p/temporary").await.unwrap();
+        let before_restore = cluster.restore_point().await;
+        let before = cluster.every_version().await;
+
+        let preview = cluster
+            .restore_all(&RestoreRequest {
+                dry_run: true,
+                ..request.clone()
+            })
+            .await;
+        assert_eq!(preview.totals.roll_back, group(6, &["p/overwritten", "p/unversioned"]));
+        assert_eq!(preview.totals.undelete, group(3, &["p/deleted"]));
+        assert_eq!(preview.totals.hide, group(10, &["p/created", "p/recreated"]));
+        assert_eq!(preview.totals.unchanged, group(3, &["p/same"]));
+        assert_eq!(cluster.every_version().await, before);
+
+        let kept = cluster
+            .restore_all(&RestoreRequest {
+                keep_newer: true,
+                ..request.clone()
+            })
+            .await;
+        assert_eq!((kept.totals.changes(), &kept.totals.keep), (3, &preview.totals.hide));
+        for name in ["p/deleted", "p/overwritten", "p/same", "p/unversioned"] {
+            assert_eq!(cluster.get(name).await.unwrap(), b"old", "{name}");
+        }
+        assert_eq!(cluster.get("p/created").await.unwrap(), b"newer");
+
+        let hidden = cluster.restore_all(&request).await;
+        assert_eq!(
+            (hidden.totals.changes(), &hidden.totals.hide),
+            (2, &preview.totals.hide)
+        );
+        assert!(matches!(
+            cluster.get("p/created").await,
+            Err(StoreError::DeleteMarker { .. })
+        ));
+        assert_eq!(cluster.get("outside").await.unwrap(), b"newer");
+        assert_eq!(cluster.every_version().await.len(), before.len() + 5);
+
+        assert_eq!(cluster.restore_all(&before_restore).await.totals.changes(), 5);
+        assert_eq!(cluster.get("p/overwritten").await.unwrap(), b"newer");
+    });
+}
+
+#[test]
+fn keys_whose_versions_span_pages_are_restored_once() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        // The numbers of versions before and after the restore point.
+        let keys = [
+            ("a", 1, 8),
+            ("b", 20, 1),
+            ("c", 0, 16),
+            ("d", 9, 20),
+            ("e", 1, 7),
+            ("f", 0, 9),
+        ];
+        for (name, before, _) in keys {
+            for number in 1..=before {
+                cluster.put(name, &[number]).await.unwrap();
+            }
+        }
+        let request = cluster.restore_point().await;
+        for (name, _, after) in keys {
+            for _ in 0..after {
+                cluster.put(name, b"new").await.unwrap();
+            }
+        }
+        let restored = cluster.restore_all(&request).await;
+        assert_eq!(restored.totals.roll_back, group(4, &["a", "b", "d", "e"]));
+        assert_eq!(restored.totals.hide, group(6, &["c", "f"]));
+        for (name, before, _) in keys {
+            assert_eq!(
+                cluster.get(name).await.ok(),
+                (before > 0).then(|| vec![before]),
+                "{name}"
+            );
+        }
+        let again = cluster.restore_all(&request).await;
+        assert_eq!((again.totals.changes(), again.totals.unchanged.objects), (0, 4));
+    });
+}
+
+#[test]
+fn version_with_the_same_etag_is_restored_only_if_its_metadata_differs() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        // A restored version gets a retention that its source does not have.
+        let (mode, period) = (Mode::Compliance, Period::Days(1));
+        let default_retention = Some(DefaultRetention { mode, period });
+        for name in ["identical", "retyped"] {
+            cluster.put(name, b"same").await.unwrap();
+        }
+        let upload = cluster.begin("multipart").await;
+        let part = cluster.part("multipart", &upload, 1, &bytes(1, 3)).await;
+        cluster.complete("multipart", &upload, &[part]).await;
+        let request = cluster.restore_point().await;
+        cluster
+            .store_setting(Setting::ObjectLock, Some(ObjectLock { default_retention }.document()))
+            .await;
+        let content_type = Some("text/html".to_owned());
+        let metadata = Metadata {
+            content_type,
+            ..Metadata::default()
+        };
+        cluster.put_body("retyped", metadata, Body::from_bytes("same")).await;
+        cluster.put("identical", b"same").await.unwrap();
+        cluster.put("multipart", b"short").await.unwrap();
+        let blocks = cluster.stored(&[0, 1, 2]);
+
+        let restored = cluster.restore_all(&request).await;
+        assert_eq!(restored.totals.roll_back.sample, ["multipart", "retyped"]);
+        assert_eq!(cluster.get("multipart").await.unwrap(), bytes(1, 3));
+        assert_eq!(cluster.stored(&[0, 1, 2]), blocks);
+        assert_eq!(cluster.restore_all(&request).await.totals.unchanged.objects, 3);
+    });
+}
+
+#[test]
+fn write_of_a_client_during_a_restore_is_never_replaced() {
+    let mut reported = 0;
+    for delay_ms in (2..60).step_by(3) {
+        reported += Simulation::run(delay_ms, |simulation| async move {
+            let cluster = Cluster::with_restorable_bucket(simulation).await;
+            cluster.put("z", b"old").await.unwrap();
+            let request = cluster.restore_point().await;
+            // The first page ends before the key `z`.
+            for name in ["a"; 8].into_iter().chain(["z"]) {
+                cluster.put(name, b"bad").await.unwrap();
+            }
+            let client = async {
+                cluster.sleep(Duration::from_millis(delay_ms)).await;
+                cluster.put("z", b"client").await.unwrap();
+            };
+            let (restored, ()) = join(cluster.restore_all(&request), client).await;
+            assert_eq!(cluster.get("z").await.unwrap(), b"client", "{delay_ms}");
+            assert_eq!(restored.totals.changes() + restored.failures.len() as u64, 2);
+            restored
+                .failures
+                .iter()
+                .filter(|failure| failure.modified_concurrently)
+                .count()
+        });
+    }
+    assert!(reported > 0);
+}
+
+#[test]
+fn failed_key_is_reported_and_does_not_stop_the_others() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        cluster.stores[0].create_secret("office").await.unwrap();
+        let (id, bucket_key, context) = ("office".to_owned(), false, None);
+        let (metadata, body_key) = cluster
+            .seal(
+                Scheme::Gcm,
+                Method::Named {
+                    id,
+                    bucket_key,
+                    context,
+                },
+            )
+            .await;
+        cluster
+            .put_body("a", metadata, Body::from_bytes("old").encrypted(Some(&body_key)))
+            .await;
+        cluster.put("b", b"old").await.unwrap();
+        let request = cluster.restore_point().await;
+        for name in ["a", "b"] {
+            cluster.put(name, b"new").await.unwrap();
+        }
+        cluster.stores[0].delete_secret("office").await.unwrap();
+
+        let restored = cluster.restore_all(&request).await;
+        let [failure] = &restored.failures[..] else {
+            panic!("{restored:?}")
+        };
+        assert!(
+            failure.key == "a" && failure.message.contains("office was deleted"),
+            "{failure:?}"
+        );
+        assert_eq!(cluster.get("a").await.unwrap(), b"new");
+        assert_eq!(cluster.get("b").await.unwrap(), b"old");
+    });
+}
+
+#[test]
+fn public_version_is_not_restored_while_public_acls_are_blocked() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        let mut public = Metadata::default();
+        public.beside.insert("x-amz-acl".to_owned(), "public-read".to_owned());
+        cluster.put_body("a", public, Body::from_bytes("old")).await;
+        let request = cluster.restore_point().await;
+        cluster.put("a", b"new").await.unwrap();
+        let block = cluster.stores[2].change_settings(&cluster.origin, &cluster.bucket, block_public_access(true));
+        block.await.unwrap();
+
+        let restored = cluster.restore_all(&request).await;
+        assert!(restored.failures[0].message.contains("BlockPublicAcls"), "{restored:?}");
+        assert_eq!(cluster.get("a").await.unwrap(), b"new");
+    });
+}
+
+#[test]
+fn restore_requires_enabled_versioning_and_a_time_in_the_past() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let future = RestoreRequest {
+            to_ms: u64::MAX,
+            ..RestoreRequest::default()
+        };
+        for (versioning, request, problem) in [
+            (
+                Versioning::Unversioned,
+                RestoreRequest::default(),
+                "never had versioning",
+            ),
+            (Versioning::Suspended, RestoreRequest::default(), "suspended"),
+            (Versioning::Enabled, future, "in the future"),
+        ] {
+            cluster.store_setting(Setting::Versioning, versioning.document()).await;
+            let error = cluster.stores[1]
+                .restore_page(&cluster.bucket, &request)
+                .await
+                .unwrap_err();
+            assert!(error.to_string().contains(problem), "{error}");
+        }
+    });
+}
+
+#[test]
+fn restore_includes_a_version_from_its_exact_millisecond_on() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        for content in ["a", "bb", "ccc"] {
+            cluster.put("key", content.as_bytes()).await.unwrap();
+            cluster.sleep(Duration::from_millis(5)).await;
+        }
+        let written_ms = cluster.every_version().await[1].modified.ms();
+        for (to_ms, bytes) in [(written_ms - 1, 1), (written_ms, 2)] {
+            let request = RestoreRequest {
+                to_ms,
+                dry_run: true,
+                ..RestoreRequest::default()
+            };
+            assert_eq!(
+                cluster.restore_all(&request).await.totals.roll_back,
+                group(bytes, &["key"])
+            );
+        }
+    });
+}
+
+#[test]
+fn restore_reports_the_lifecycle_rules_that_will_expire_its_result() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::with_restorable_bucket(simulation).await;
+        for name in ["a/deleted", "a/overwritten", "a/same", "b/safe"] {
+            cluster.put(name, b"old").await.unwrap();
+        }
+        let mut tagged = Metadata::default();
+        tagged
+            .beside
+            .insert(trellis_s3api::tags::HEADER.to_owned(), "kind=draft".to_owned());
+        cluster.put_body("tagged", tagged, Body::from_bytes("old")).await;
+        let request = cluster.restore_point().await;
+        for name in ["a/created", "a/overwritten", "b/safe", "tagged"] {
+            cluster.put(name, b"new").await.unwrap();
+        }
+        cluster.delete("a/deleted").await.unwrap();
+        let rules = r#"{"Rules": [
+            {"ID": "prefix", "Status": "Enabled", "Filter": {"Prefix": "a/"}, "Expiration": {"Days": 3}},
+            {"ID": "tag", "Status": "Enabled", "Filter": {"Tag": {"Key": "kind", "Value": "draft"}}, "Expiration": {"Days": 3}},
+            {"ID": "disabled", "Status": "Disabled", "Filter": {}, "Expiration": {"Days": 1}},
+            {"ID": "old", "Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}]}"#;
+        let document = Kind::Lifecycle.parse(&cluster.bucket.name, rules).unwrap();
+        cluster.store_setting(Setting::Lifecycle, Some(document.text)).await;
+
+        // A preview, the restore, and a repetition that finds everything restored.
+        for dry_run in [true, false, false] {
+            let request = RestoreRequest {
+                dry_run,
+                ..request.clone()
+            };
+            let expiring = cluster.restore_all(&request).await.totals.expiring;
+            let found: Vec<_> = expiring.iter().map(|expiry| (&*expiry.rule, expiry.objects)).collect();
+            assert_eq!(found, [("prefix", 3), ("tag", 1)]);
+            assert!(
+                expiring
+                    .iter()
+                    .all(|expiry| expiry.first_ms >= request.to_ms + 2 * DAY_MS)
+            );
+        }
+    });
+}

@@ -1,0 +1,361 @@
+//! What operations cost in round trips between nodes: the currency of a cluster over long links.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_link::simulated::{Faults, SimulatedNetwork};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
+use trellis_s3api::store::scan::{Scan, UploadId};
+use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
+use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_spec::row::{Body as Stored, Completion, Object, PageRef, UploadState};
+use trellis_spec::stamp::Stamp;
+use trellis_store::common::ids::upload_id;
+use trellis_store::common::support::CoordinatorExt;
+use trellis_store::uploads::assembly::fingerprint;
+
+use super::{ClusterStore, three, three_with};
+use crate::fixtures::{key, origin};
+
+/// Far more than disks and processors take in a simulation.
+const ROUND_TRIP: Duration = Duration::from_secs(1);
+
+/// A client of the first of three nodes, with a bucket.
+struct Client {
+    simulation: Simulation,
+    stores: Vec<ClusterStore>,
+    origin: Origin,
+    bucket: BucketInfo,
+}
+
+fn with_a_client<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(Client) -> F) {
+    at_a_distance(seed, ROUND_TRIP, scenario);
+}
+
+fn at_a_distance<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenario: impl FnOnce(Client) -> F) {
+    Simulation::run(seed, |simulation| async move {
+        let faults = Faults {
+            delay_min: round_trip / 2,
+            jitter_max: Duration::ZERO,
+            ..Faults::none()
+        };
+        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, faults));
+        let origin = origin();
+        let name = BucketName::parse("far-away").unwrap();
+        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let client = Client {
+            simulation,
+            stores,
+            origin,
+            bucket,
+        };
+        scenario(client).await;
+    });
+}
+
+fn bytes(length: usize) -> Bytes {
+    vec![7; length].into()
+}
+
+impl Client {
+    fn store(&self) -> &ClusterStore {
+        &self.stores[0]
+    }
+
+    /// Runs an operation and returns its cost.
+    async fn cost<T>(&self, operation: impl Future<Output = Result<T, StoreError>>) -> (u128, T) {
+        let before = self.simulation.now();
+        let result = operation.await.unwrap();
+        let elapsed = self.simulation.now() - before;
+        (elapsed.as_millis() / ROUND_TRIP.as_millis(), result)
+    }
+
+    async fn put(&self, name: &str, length: usize, condition: WriteCondition) -> u128 {
+        let put = PutObject {
+            condition,
+            ..PutObject::default()
+        };
+        let body = Body::from_bytes(bytes(length));
+        self.cost(
+            self.store()
+                .put_object(&self.origin, &self.bucket, &key(name), put, body),
+        )
+        .await
+        .0
+    }
+
+    async fn get(&self, name: &str) -> (u128, usize) {
+        let read = async {
+            let reader = self.store().get_object(&self.bucket, &key(name)).await?;
+            let size = reader.info().size;
+            let mut stream = reader.read(0..size);
+            let mut length = 0;
+            while let Some(piece) = stream.next().await {
+                length += piece?.len();
+            }
+            Ok(length)
+        };
+        self.cost(read).await
+    }
+
+    async fn upload(&self, name: &str) -> (UploadId, Asked) {
+        let (store, key) = (self.store(), key(name));
+        let new = NewUpload::default();
+        let upload = store.create_upload(&self.origin, &self.bucket, &key, new).await;
+        let upload = upload.unwrap();
+        let mut asked = Asked::default();
+        for number in 1..=2 {
+            let (key, upload) = (key.clone(), upload.clone());
+            let target = PartTarget { key, upload, number };
+            let body = Body::from_bytes(bytes(usize::try_from(PART_MIN_BYTES).unwrap()));
+            let part = store.put_part(&self.origin, &self.bucket, &target, body).await;
+            asked.parts.push(NamedPart {
+                number,
+                etag: part.unwrap().etag,
+                checksum: None,
+            });
+        }
+        (upload, asked)
+    }
+
+    async fn complete(
+        &self,
+        name: &str,
+        upload: &UploadId,
+        asked: &Asked,
+        condition: WriteCondition,
+    ) -> Result<(), StoreError> {
+        let asked = asked.clone();
+        let (store, key) = (self.store(), key(name));
+        store
+            .complete_upload(&self.origin, &self.bucket, &key, upload, asked, condition)
+            .await
+            .map(drop)
+    }
+}
+
+fn if_absent() -> WriteCondition {
+    WriteCondition {
+        if_none_match: Some(EtagSet::Any),
+        ..WriteCondition::none()
+    }
+}
+
+#[test]
+fn operations_cost_what_they_must() {
+    with_a_client(1, |client| async move {
+        let small = client.put("small", 1_000, WriteCondition::none()).await;
+        let large = client.put("large", 1_000_000, WriteCondition::none()).await;
+        let created = client.put("created", 1_000, if_absent()).await;
+        assert_eq!((small, large, created), (1, 2, 2), "PUT: small, large, conditional");
+
+        let (small, large) = (client.get("small").await, client.get("large").await);
+        assert_eq!((small, large), ((1, 1_000), (1, 1_000_000)), "GET: small, large");
+
+        let scan = Scan {
+            prefix: String::new(),
+            from: Bound::Unbounded,
+            limit: 1_000,
+        };
+        let list = client.store().scan(&client.bucket, scan);
+        let (cost, page) = client.cost(list).await;
+        assert_eq!((cost, page.entries.len()), (1, 3), "LIST");
+
+        let name = key("small");
+        let condition = WriteCondition::none();
+        let delete = client
+            .store()
+            .delete_object(&client.origin, &client.bucket, &name, condition);
+        assert_eq!(client.cost(delete).await.0, 1, "DELETE");
+    });
+}
+
+#[test]
+fn a_page_passes_over_what_was_deleted_in_one_round_trip() {
+    list_behind_deleted(1500, 4, 1);
+}
+
+/// Some hundred of these keys fill a message.
+#[test]
+fn many_pages_of_what_was_deleted_are_skipped() {
+    list_behind_deleted(3000, 1000, 3);
+}
+
+fn list_behind_deleted(deleted: u32, key_bytes: usize, round_trips: u128) {
+    with_a_client(5, |client| async move {
+        let delete = async |number: u32| {
+            let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
+            let store = client.store();
+            store
+                .delete_object(&client.origin, &client.bucket, &name, condition)
+                .await
+                .unwrap();
+        };
+        join_all((0..deleted).map(delete)).await;
+        client.put("last", 1, WriteCondition::none()).await;
+        let scan = Scan {
+            prefix: String::new(),
+            from: Bound::Unbounded,
+            limit: 1_000,
+        };
+        let (cost, page) = client.cost(client.store().scan(&client.bucket, scan.clone())).await;
+        assert_eq!((cost, page.entries.len()), (round_trips, 1));
+        let again = format!("{:0key_bytes$}", deleted / 2);
+        client.put(&again, 1, WriteCondition::none()).await;
+        let (cost, page) = client.cost(client.store().scan(&client.bucket, scan)).await;
+        assert_eq!((cost, &page.entries[0].key), (round_trips, &key(&again)));
+    });
+}
+
+#[test]
+fn completing_an_upload_costs_four_round_trips() {
+    with_a_client(2, |client| async move {
+        let (upload, asked) = client.upload("film").await;
+        let complete = client.complete("film", &upload, &asked, WriteCondition::none());
+        assert_eq!(client.cost(complete).await.0, 4);
+
+        let (upload, asked) = client.upload("song").await;
+        let complete = client.complete("song", &upload, &asked, if_absent());
+        assert_eq!(client.cost(complete).await.0, 5);
+    });
+}
+
+#[test]
+fn only_the_first_request_waits_for_a_lookup() {
+    at_a_distance(4, Duration::from_millis(100), |client| async move {
+        let name = &client.bucket.name;
+        client.store().bucket(name).await.unwrap();
+        // Longer than anything is remembered, in steps shorter than half of that.
+        for _ in 0..20 {
+            client.simulation.sleep(Duration::from_millis(700)).await;
+            let before = client.simulation.now();
+            client.store().bucket(name).await.unwrap();
+            assert!(client.simulation.now() - before < Duration::from_millis(100));
+        }
+    });
+}
+
+#[test]
+fn a_claim_whose_manifest_never_arrived_is_given_back() {
+    with_a_client(3, |client| async move {
+        let (upload, asked) = client.upload("film").await;
+        claim_without_a_manifest(&client, &upload, &asked).await;
+
+        let complete = || client.complete("film", &upload, &asked, WriteCondition::none());
+        // Its time is not over: the node that claimed may still be at work.
+        assert_eq!(complete().await, Err(StoreError::SlowDown));
+        client.simulation.sleep(Duration::from_secs(60)).await;
+        // Found abandoned and given back; the repeat that every client makes completes it.
+        assert_eq!(complete().await, Err(StoreError::SlowDown));
+        assert_eq!(complete().await, Ok(()));
+        let size = 2 * usize::try_from(PART_MIN_BYTES).unwrap();
+        assert_eq!(client.get("film").await.1, size);
+    });
+}
+
+/// What a coordinator leaves that dies between its claim and the pages of its manifest.
+async fn claim_without_a_manifest(client: &Client, upload: &UploadId, asked: &Asked) {
+    let store = client.store();
+    let id = upload_id(upload).unwrap();
+    let found = store
+        .uploads
+        .stored_upload(&client.bucket, &key("film"), id)
+        .await
+        .unwrap();
+    let (stamp, manifest) = (store.coordinator.stamp(Stamp::ZERO), store.coordinator.fresh_version());
+    let object = Object {
+        version: manifest,
+        modified_ms: 0,
+        size: 10,
+        etag: "never-2".to_owned(),
+        headers: BTreeMap::new(),
+        body: Stored::Paged(PageRef {
+            manifest,
+            page_bytes: vec![10],
+        }),
+    };
+    let completion = Completion {
+        op: store.coordinator.fresh_op(),
+        asked: fingerprint(asked),
+        object,
+        stamp,
+        until: stamp.time + 10_000_000,
+    };
+    let state = UploadState::Completing(completion);
+    let moved = store
+        .uploads
+        .move_upload(&found, store.coordinator.fresh_op(), state)
+        .await;
+    assert!(moved.unwrap().is_some());
+}
+
+#[test]
+fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
+    // The bucket stays cached for the whole test, as it does for S3 requests.
+    Simulation::run(1, |simulation| async move {
+        let faults = Faults {
+            delay_min: ROUND_TRIP / 2,
+            jitter_max: Duration::ZERO,
+            ..Faults::none()
+        };
+        let limits = Limits {
+            control_cache_ms: 600_000,
+            ..Limits::default()
+        };
+        let stores = three_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
+        let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
+        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let client = Client {
+            simulation,
+            stores,
+            origin,
+            bucket,
+        };
+        let (store, origin, bucket) = (client.store(), &client.origin, &client.bucket);
+        client.put("legacy", 10, WriteCondition::none()).await;
+        let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
+        store.change_settings(origin, bucket, enable).await.unwrap();
+        store.settings(bucket).await.unwrap();
+
+        assert_eq!(client.put("a", 10, WriteCondition::none()).await, 1);
+        assert_eq!(client.put("a", 11, WriteCondition::none()).await, 1);
+        assert_eq!([client.get("a").await, client.get("legacy").await], [(1, 11), (1, 10)]);
+        assert_eq!(client.put("large", 1 << 20, WriteCondition::none()).await, 3);
+        assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
+        let (key, marker) = (key("a"), DeleteObject::default());
+        let (cost, marker) = client.cost(store.delete(origin, bucket, &key, marker)).await;
+        assert_eq!(cost, 1);
+
+        let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
+        let (cost, objects) = client.cost(store.scan(bucket, Scan { prefix, from, limit })).await;
+        assert_eq!((cost, objects.entries.len()), (1, 3));
+        let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
+        let (cost, versions) = client
+            .cost(store.scan_versions(bucket, VersionScan { prefix, from, limit }))
+            .await;
+        assert_eq!((cost, versions.entries.len()), (1, 6));
+
+        let by_id = DeleteObject {
+            version: marker.version,
+            ..DeleteObject::default()
+        };
+        assert_eq!(client.cost(store.delete(origin, bucket, &key, by_id)).await.0, 2);
+
+        let (upload, parts) = client.upload("film").await;
+        let completion = client.complete("film", &upload, &parts, WriteCondition::none());
+        assert_eq!(client.cost(completion).await.0, 7);
+    });
+}

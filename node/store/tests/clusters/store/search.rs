@@ -1,0 +1,178 @@
+//! Searches with lagging replicas, failed writes, versions and older nodes.
+
+use std::time::Duration;
+
+use trellis_env::simulation::Simulation;
+use trellis_link::{PeerId, SINCE_SEARCH};
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::BesideChange;
+use trellis_s3api::query::Filter;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::search::Search;
+use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::tags;
+use trellis_spec::gate::GateState;
+use trellis_store::common::index::BucketIndex;
+
+use super::collection::Cluster;
+use crate::fixtures::key;
+
+const MOON: &str = "tags.project = 'moon'";
+
+pub(super) fn tagged(project: &str) -> PutObject {
+    let mut put = PutObject::default();
+    let tag = (tags::HEADER.to_owned(), format!("project={project}"));
+    put.metadata.beside.extend([tag]);
+    put
+}
+
+impl Cluster {
+    /// The keys of the project `moon`, searched in pages of `limit`.
+    pub(super) async fn found(&self, node: usize, prefix: &str, limit: usize) -> Vec<String> {
+        let (mut keys, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(from) = next {
+            let search = Search {
+                prefix: prefix.to_owned(),
+                from,
+                limit,
+                filter: Some(Filter::parse(MOON).unwrap()),
+            };
+            let page = self.stores[node].search(&self.bucket, search).await.unwrap();
+            assert!(page.objects.len() <= limit);
+            keys.extend(page.objects.iter().map(|object| object.listed.key.to_string()));
+            next = page.next;
+        }
+        keys
+    }
+
+    /// The number of sections in a first round, and of those that are disputed; `None` if pages must be read instead.
+    pub(super) async fn sections(&self, node: usize) -> Option<(usize, usize)> {
+        let range = BucketIndex::of(&self.bucket).keys(GateState::default(), "", Vec::new(), 1000);
+        let sections = self.stores[node]
+            .coordinator
+            .search(&range, MOON)
+            .await
+            .unwrap()?
+            .sections;
+        let disputed = sections.iter().filter(|section| section.matches.is_none());
+        Some((sections.len(), disputed.count()))
+    }
+
+    async fn put_tagged(&self, name: &str, project: &str) -> Result<(), StoreError> {
+        let (key, body) = (key(name), Body::from_bytes(vec![1]));
+        let put = self.stores[0].put_object(&self.origin, &self.bucket, &key, tagged(project), body);
+        put.await.map(drop)
+    }
+
+    async fn retag(&self, name: &str, project: &str) {
+        let (key, tag) = (key(name), Some(format!("project={project}")));
+        let change = BesideChange::from([(tags::HEADER.to_owned(), tag)]);
+        let changed = self.stores[0].change_beside(&self.origin, &self.bucket, &key, change);
+        changed.await.unwrap();
+    }
+
+    /// Waits until no request is sent again, and then disconnects only this node.
+    async fn isolate_only(&self, node: usize) {
+        self.simulation.sleep(Duration::from_secs(10)).await;
+        self.network.heal();
+        let isolated = PeerId(self.members[node].key);
+        for other in self.members.iter().map(|member| PeerId(member.key)) {
+            self.network.cut(isolated, other);
+            self.network.cut(other, isolated);
+        }
+    }
+}
+
+#[test]
+fn a_lagging_replica_changes_no_result() {
+    for (is_versioned, has_old_node) in [(false, false), (false, true), (true, false), (true, true)] {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::start(simulation).await;
+            for name in ["deleted", "legacy", "replaced", "retagged"] {
+                cluster.put_tagged(name, "moon").await.unwrap();
+            }
+            if is_versioned {
+                cluster.configure(Versioning::Enabled, None).await;
+            }
+            cluster.put_tagged("promoted", "mars").await.unwrap();
+            cluster.isolate_only(2).await;
+            cluster.delete("deleted").await.unwrap();
+            cluster.put_tagged("new", "moon").await.unwrap();
+            cluster.put_tagged("replaced", "mars").await.unwrap();
+            cluster.retag("retagged", "mars").await;
+            cluster.retag("promoted", "moon").await;
+            cluster.isolate_only(0).await;
+            if has_old_node {
+                cluster
+                    .network
+                    .set_version(PeerId(cluster.members[1].key), SINCE_SEARCH - 1);
+            }
+            assert_eq!(cluster.sections(2).await.is_none(), has_old_node);
+            for limit in [1000, 1] {
+                assert_eq!(cluster.found(2, "", limit).await, ["legacy", "new", "promoted"]);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() {
+    for is_delete in [false, true] {
+        Simulation::run(2, |simulation| async move {
+            let cluster = Cluster::start(simulation).await;
+            cluster.isolate_only(2).await;
+            cluster.put_tagged("key", "moon").await.unwrap();
+            let [first, second] = [0, 1].map(|node| PeerId(cluster.members[node].key));
+            cluster.network.cut(first, second);
+            let failed = match is_delete {
+                true => cluster.delete("key").await,
+                false => cluster.put_tagged("key", "mars").await,
+            };
+            assert_eq!(failed, Err(StoreError::OutcomeUnknown));
+            for (isolated, node) in [(1, 0), (0, 1)] {
+                cluster.isolate_only(isolated).await;
+                assert_eq!(cluster.found(node, "", 1000).await, [""; 0]);
+            }
+        });
+    }
+}
+
+#[test]
+fn only_the_chunk_that_differs_is_read_and_repaired() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let name = |number: usize| format!("{number:04}");
+        for number in 0..1500 {
+            let project = if number % 100 == 0 { "moon" } else { "mars" };
+            cluster.put_tagged(&name(number), project).await.unwrap();
+        }
+        cluster.isolate_only(2).await;
+        cluster.retag(&name(700), "mars").await;
+        cluster.isolate_only(0).await;
+        let (sections, disputed) = cluster.sections(2).await.unwrap();
+        assert!(sections > 2 && disputed == 1, "{disputed} of {sections}");
+        let expected: Vec<_> = (0..1500)
+            .step_by(100)
+            .filter(|number| *number != 700)
+            .map(name)
+            .collect();
+        assert_eq!(cluster.found(2, "", 1000).await, expected);
+        assert_eq!(cluster.sections(2).await, Some((sections, 0)));
+        assert_eq!(cluster.found(2, "", 4).await, expected);
+        assert_eq!(cluster.found(2, "1", 4).await, expected[9..]);
+    });
+}
+
+#[test]
+fn deleting_the_current_version_makes_the_previous_one_match() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.configure(Versioning::Enabled, None).await;
+        cluster.put_tagged("key", "moon").await.unwrap();
+        let untagged = cluster.put_via(0, "key", b"newer").await;
+        assert_eq!(cluster.found(1, "", 1000).await, [""; 0]);
+        cluster.delete_by_id("key", &untagged).await.unwrap();
+        assert_eq!(cluster.found(1, "", 1000).await, ["key"]);
+    });
+}

@@ -1,0 +1,35 @@
+//! Forced layouts in a cluster whose clocks were once wrong.
+
+use trellis_cluster::Contention;
+use trellis_env::simulation::Simulation;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::register::SettleOutcome;
+use trellis_spec::row::Address;
+use trellis_spec::stamp::Stamp;
+use trellis_store::common::ids::bucket_id;
+
+use super::{Disaster, settings};
+
+const YEAR_US: u64 = 365 * 24 * 3600 * 1_000_000;
+
+#[test]
+fn a_rolled_back_row_outbids_a_gate_with_a_ballot_from_the_future() {
+    Simulation::run(3, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        disaster.isolate_stale().await;
+        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
+        let (coordinator, row) = (&disaster.store().coordinator, Address::bucket(bucket_id(&bucket)));
+        let future = Stamp::new(coordinator.latest_us() + YEAR_US, 0);
+        let settled = coordinator.settle(coordinator.place_at(&row), &row.key, future, Contention::Expected);
+        assert!(matches!(settled.await, SettleOutcome::Settled(_)));
+        let enabled = (disaster.store()).change_settings(&origin, &bucket, settings(Versioning::Enabled, None));
+        enabled.await.unwrap();
+        disaster.put("a", b"before").await.unwrap();
+        disaster.strike().await;
+        disaster.reconcile().await;
+
+        assert_eq!(disaster.get("a").await.unwrap(), b"before");
+        disaster.put("a", b"after").await.unwrap();
+    });
+}

@@ -1,0 +1,164 @@
+//! The report of lost blocks and rows, and the rate of the check for lost data.
+
+use std::time::Duration;
+
+use trellis_cluster::{AffectedRange, LossReport, RecoveryStage, Worker, WorkerState, report_losses};
+use trellis_env::simulation::Simulation;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::ObjectStore;
+use trellis_spec::row::BlockName;
+use trellis_store::common::ids::bucket_id;
+use trellis_store::common::support::CoordinatorExt;
+
+use super::{Disaster, block};
+use crate::fixtures::key;
+use crate::store::collection::{LONG, limits};
+
+impl Disaster {
+    async fn losses(&self) -> LossReport {
+        report_losses(&self.store().coordinator, 100).await
+    }
+
+    async fn missing(&self) -> Vec<String> {
+        Vec::from_iter(self.losses().await.missing.into_iter().map(|object| object.key))
+    }
+}
+
+#[test]
+fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_losses() {
+    Simulation::run(1, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        disaster.lost = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));
+        disaster.at = disaster.survivors()[0];
+        disaster.put("a", &[0; 900]).await.unwrap();
+        disaster.advance(disaster.split().await, 3).await;
+        let names: Vec<String> = (0..40).map(|number| format!("z{number:02}")).collect();
+        for name in &names {
+            disaster.put(name, &block(name)).await.unwrap();
+        }
+        disaster.strike().await;
+        let surviving = disaster.surviving_blocks();
+        let (intact, lost): (Vec<&String>, Vec<&String>) =
+            (names.iter()).partition(|name| surviving.contains(&BlockName::of(&block(name))));
+        assert!(!intact.is_empty() && !lost.is_empty());
+
+        disaster.cluster.sleep(LONG).await;
+        assert_eq!(disaster.surviving_blocks(), surviving);
+        let coordinator = disaster.store().coordinator.clone();
+        for worker in [Worker::Collector, Worker::Sharding] {
+            let report = coordinator.worker_progress().of(&coordinator.env, worker);
+            assert_eq!(report.unwrap().state, WorkerState::Paused);
+        }
+
+        disaster.reconcile().await;
+        let reported = coordinator.lost_objects(100).await.objects;
+        assert_eq!(Vec::from_iter(reported.iter().map(|object| &object.key)), lost);
+        for name in lost.iter().chain(&intact[..1]) {
+            disaster.put(name, b"restored").await.unwrap();
+        }
+        // The restored fence protects the blocks from nodes that have not read the map since they started.
+        disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
+        assert!(disaster.store().coordinator.allows_deletion());
+        disaster.cluster.sleep(LONG).await;
+        for name in &intact[1..] {
+            assert_eq!(disaster.get(name).await, Ok(block(name)));
+        }
+        assert_eq!(disaster.surviving_blocks().len(), intact.len() - 1);
+        disaster.reconcile().await;
+        assert_eq!(disaster.store().coordinator.lost_objects(100).await.objects, []);
+    });
+}
+
+#[test]
+fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
+    for is_versioned in [false, true] {
+        Simulation::run(31, move |simulation| async move {
+            let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+            disaster.lost = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));
+            disaster.at = disaster.survivors()[0];
+            if is_versioned {
+                disaster.cluster.configure(Versioning::Enabled, None).await;
+            }
+            disaster.advance(disaster.split().await, 3).await;
+            let mut names: Vec<String> = (0..10).map(|number| format!("a{number}")).collect();
+            for name in &names {
+                disaster.put(name, &block(name)).await.unwrap();
+            }
+            let upload = disaster.cluster.begin("b").await;
+            let part = disaster.cluster.part("b", &upload, 1, &block("b")).await;
+            disaster.cluster.complete("b", &upload, &[part]).await;
+            names.push("b".to_owned());
+            disaster.put("z", &block("z")).await.unwrap();
+            disaster.strike().await;
+            let surviving = disaster.surviving_blocks();
+            names.retain(|name| surviving.contains(&BlockName::of(&block(name))));
+            assert!(names.len() > 2 && names.contains(&"b".to_owned()), "{names:?}");
+            assert!(disaster.losses().await.is_incomplete);
+
+            disaster.reconcile().await;
+            assert_eq!(disaster.missing().await, names);
+            let report = disaster.losses().await;
+            let name = Some(disaster.cluster.bucket.name.to_string());
+            let affected = report.affected_buckets.iter().find(|affected| affected.bucket == name);
+            let first_shard = AffectedRange {
+                from: String::new(),
+                to: Some("m".to_owned()),
+                has_surviving_replica: false,
+            };
+            assert_eq!(affected.unwrap().ranges[0], first_shard);
+            assert!(!report.may_lack_buckets && !report.is_incomplete);
+
+            // The report outlasts the references, and a restart.
+            disaster.cluster.sleep(Duration::from_secs(20)).await;
+            assert!(!disaster.surviving_blocks().contains(&BlockName::of(&block(&names[0]))));
+            disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
+            disaster.reconcile().await;
+            assert_eq!(disaster.missing().await, names);
+
+            let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+            disaster.put(&names[0], b"restored").await.unwrap();
+            assert_eq!(disaster.missing().await, names[1..]);
+            for name in &names[1..] {
+                let name = key(name);
+                let deletion = disaster
+                    .store()
+                    .delete_object(origin, bucket, &name, WriteCondition::none());
+                deletion.await.unwrap();
+            }
+            disaster.cluster.sleep(Duration::from_secs(5)).await;
+            for node in disaster.survivors() {
+                let records = disaster.cluster.stores[node].coordinator.recovery.losses();
+                assert!(records.missing_keys(None, 1).is_empty());
+            }
+        });
+    }
+}
+
+#[test]
+fn the_concurrent_checks_of_the_audit_share_one_rate_limit() {
+    const OBJECTS: u32 = 80;
+    /// The factor by which background work is faster on an idle node.
+    const IDLE_SPEEDUP: u64 = 10;
+    Simulation::run(32, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        for number in 0..OBJECTS {
+            disaster.put(&format!("a{number}"), &block("a")).await.unwrap();
+        }
+        disaster.strike().await;
+        disaster.reconcile().await;
+        disaster.cluster.sleep(Duration::from_secs(10)).await;
+        let mut replicas = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));
+        replicas.retain(|node| !disaster.lost.contains(node));
+        let coordinator = &disaster.cluster.stores[replicas[0]].coordinator;
+        assert!(coordinator.recovery.request());
+        let step = Duration::from_micros(1_000_000 / (limits().collect_steps_per_s * IDLE_SPEEDUP));
+        let mut steps = 0;
+        while coordinator.recovery.needs_audit() {
+            let report = coordinator.replica.repairs().recovery.report();
+            steps += u32::from(report.is_some_and(|report| report.stage == RecoveryStage::Audit));
+            disaster.cluster.sleep(step).await;
+        }
+        assert!(steps >= OBJECTS, "{steps}");
+    });
+}

@@ -1,0 +1,184 @@
+//! Background work that waits for the reconciliation, or for the operator.
+
+use std::time::Duration;
+
+use trellis_cluster::{Limits, TombstoneGc, Worker, WorkerState};
+use trellis_env::simulation::Simulation;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::Setting;
+use trellis_spec::listing::Counted;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Placement, UploadState};
+use trellis_spec::shard::ShardId;
+use trellis_store::common::index::BucketIndex;
+use trellis_store::common::support::CoordinatorExt;
+
+use super::{Disaster, holders};
+use crate::fixtures::key;
+use crate::store::collection::{Cluster, LONG, limits};
+use crate::store::lifecycle_versions::set;
+
+const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>old</Prefix></Filter>\
+                     <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
+/// Long enough for a sync, and for three lifecycle days.
+const SHORT: Duration = Duration::from_secs(24);
+const DAY_MS: u64 = 8_000;
+
+impl Disaster {
+    async fn set(&self, setting: Setting, document: Option<&str>) {
+        set(self.store(), &self.cluster.bucket, setting, document.map(str::to_owned)).await;
+    }
+
+    fn spawn_lifecycle_workers(&self) {
+        for node in self.survivors() {
+            let worker = self.cluster.stores[node].clone().with_lifecycle_day(DAY_MS);
+            let env = self.cluster.nodes[node].env();
+            env.spawner.spawn("lifecycle", Box::pin(worker.carry_out_lifecycles()));
+        }
+    }
+
+    /// Splits the last shard until the replicas of the new one are suitable. It has the key `z`.
+    async fn split_until(&self, is_suitable: impl Fn(&[usize]) -> bool) -> ShardId {
+        for at in 'b'..'z' {
+            let at = key(&at.to_string());
+            let map = self.store().split_shard(&self.cluster.bucket, Some(&at)).await;
+            let map = self.advance(map.unwrap(), 3).await;
+            let shard = map.shards().last().unwrap().id;
+            if is_suitable(&self.cluster.replicas_of(shard)) {
+                return shard;
+            }
+        }
+        panic!("no shard has such a placement");
+    }
+}
+
+#[test]
+fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() {
+    for is_written_again in [false, true] {
+        Simulation::run(11, move |simulation| async move {
+            let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+            disaster.set(Setting::Lifecycle, Some(RULES)).await;
+            disaster.isolate_stale().await;
+            disaster.set(Setting::Lifecycle, None).await;
+            disaster.put("old", b"kept").await.unwrap();
+            disaster.strike().await;
+            disaster.reconcile().await;
+            disaster.set(Setting::Tagging, Some("a=b")).await;
+            let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
+            let other_rules = store.confirm_lifecycle(bucket, RULES.replace("old", "new")).await;
+            assert_eq!(other_rules, Err(StoreError::PreconditionFailed));
+            disaster.spawn_lifecycle_workers();
+            disaster.cluster.sleep(SHORT).await;
+            assert_eq!(disaster.get("old").await.unwrap(), b"kept");
+            let observer = &disaster.cluster.stores[disaster.stale];
+            assert_eq!(observer.paused_lifecycles(), std::slice::from_ref(&bucket.name));
+
+            match is_written_again {
+                true => disaster.set(Setting::Lifecycle, Some(RULES)).await,
+                false => store.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap(),
+            }
+            disaster.cluster.sleep(SHORT).await;
+            assert_eq!(disaster.get("old").await, Err(StoreError::NoSuchKey));
+            assert!(observer.paused_lifecycles().is_empty());
+        });
+    }
+}
+
+#[test]
+fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
+    Simulation::run(12, |simulation| async move {
+        let limits = Limits {
+            upload_idle_s: 80,
+            tombstone_age_s: 40,
+            ..limits()
+        };
+        let mut disaster = Disaster::of(Cluster::sharded_with(simulation, limits).await, |shared| shared <= 1).await;
+        for name in ["old", "deleted"] {
+            disaster.put(name, b"data").await.unwrap();
+        }
+        disaster.cluster.delete("deleted").await.unwrap();
+        disaster.cluster.begin("upload").await;
+        disaster.strike().await;
+        disaster.set(Setting::Lifecycle, Some(RULES)).await;
+        disaster.cluster.sleep(LONG).await;
+        // The first scan for idle uploads follows a start.
+        for node in disaster.survivors() {
+            disaster.restart(node);
+            let purges = TombstoneGc::new(disaster.cluster.stores[node].coordinator.clone());
+            let env = disaster.cluster.nodes[node].env();
+            env.spawner.spawn("purges", Box::pin(purges.run()));
+        }
+        disaster.spawn_lifecycle_workers();
+        let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
+        let exist = async || {
+            let uploads = index.span(index.uploads_from(b"", None), 10);
+            let uploads = coordinator.list(&uploads, Counted::All).await.unwrap().page;
+            let mut uploads = uploads.live().filter_map(|(_, row)| row.upload());
+            let deleted = coordinator.read(&index.object(&key("deleted")), Fetch::Head).await;
+            [
+                disaster.get("old").await.is_ok(),
+                uploads.any(|upload| upload.state == UploadState::Open),
+                deleted.unwrap().accepted.is_some(),
+            ]
+        };
+        disaster.cluster.sleep(LONG).await;
+        assert_eq!(exist().await, [true; 3]);
+        for worker in [Worker::Lifecycle, Worker::UploadExpiry, Worker::TombstoneGc] {
+            let report = coordinator.worker_progress().of(&coordinator.env, worker);
+            assert_eq!(report.unwrap().state, WorkerState::Paused, "{worker:?}");
+        }
+
+        disaster.reconcile().await;
+        disaster.cluster.sleep(LONG).await;
+        assert_eq!(exist().await, [false; 3]);
+    });
+}
+
+#[test]
+fn a_sync_waits_for_the_map_that_lists_its_shard() {
+    Simulation::run(13, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        disaster.isolate_stale().await;
+        let is_lost = |node: &&usize| disaster.lost.contains(*node);
+        let is_suitable =
+            |replicas: &[usize]| replicas.iter().filter(is_lost).count() == 1 && !replicas.contains(&disaster.stale);
+        let shard = disaster.split_until(is_suitable).await;
+        // The two surviving replicas disagree, so a new owner has to settle the row.
+        let replicas = disaster.cluster.replicas_of(shard);
+        let behind = replicas.iter().find(|node| !is_lost(node) && **node != disaster.at);
+        disaster.cluster.nodes[*behind.unwrap()].crash();
+        disaster.put("z", b"unsettled").await.unwrap();
+        disaster.strike().await;
+        let is_synced = || {
+            let view = disaster.store().coordinator.place(&Placement::Index(shard, 0)).view;
+            view.lo == view.hi
+        };
+        disaster.cluster.sleep(SHORT).await;
+        assert!(!is_synced());
+
+        disaster.reconcile().await;
+        disaster.cluster.sleep(SHORT).await;
+        assert!(is_synced());
+        assert_eq!(disaster.get("z").await.unwrap(), b"unsettled");
+    });
+}
+
+#[test]
+fn the_check_before_a_purge_finds_a_later_shard_without_a_quorum() {
+    Simulation::run(14, |simulation| async move {
+        let disaster = Disaster::new(simulation, |shared| shared == 3).await;
+        let system = holders(&disaster.cluster, Placement::System);
+        let others =
+            |replicas: &[usize]| Vec::from_iter(replicas.iter().copied().filter(|node| !system.contains(node)));
+        disaster.put("a", b"first shard").await.unwrap();
+        disaster.put("aa", b"first shard").await.unwrap();
+        let shard = disaster.split_until(|replicas| others(replicas).len() >= 2).await;
+        let (store, bucket) = (&disaster.cluster.stores[disaster.stale], &disaster.cluster.bucket);
+        assert_eq!(store.require_all_shards(bucket).await, Ok(()));
+        for node in others(&disaster.cluster.replicas_of(shard)) {
+            disaster.cluster.nodes[node].crash();
+        }
+        assert!(store.shard_map(bucket).await.is_ok());
+        assert!(store.require_all_shards(bucket).await.is_err());
+    });
+}

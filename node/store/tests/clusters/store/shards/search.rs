@@ -1,0 +1,39 @@
+//! Searches while a range moves between shards.
+
+use trellis_env::simulation::Simulation;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_spec::shard::ShardMap;
+
+use crate::store::collection::Cluster;
+use crate::store::search::tagged;
+
+#[test]
+fn searches_are_right_in_every_stage() {
+    for is_versioned in [false, true] {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::sharded(simulation).await;
+            if is_versioned {
+                cluster.configure(Versioning::Enabled, None).await;
+            }
+            let put = async |name: &str, project: &str| cluster.put_with(0, name, b"x", tagged(project)).await.unwrap();
+            for name in ["a", "a0", "m", "z", "z0"] {
+                put(name, "moon").await;
+            }
+            let mut round = 0;
+            let visit = async |map: &ShardMap| {
+                for side in ["a", "z"] {
+                    put(&format!("{side}{round}"), "mars").await;
+                    put(&format!("{side}{}", round + 1), "moon").await;
+                }
+                round += 1;
+                let expected = ["a", &format!("a{round}"), "m", "z", &format!("z{round}")];
+                for limit in [1000, 2] {
+                    assert_eq!(cluster.found(4, "", limit).await, expected, "{:?}", map.moving());
+                }
+                assert_eq!(cluster.found(3, "z", 1000).await, expected[3..]);
+                assert!(cluster.sections(2).await.is_some());
+            };
+            cluster.in_every_stage("m", visit).await;
+        });
+    }
+}

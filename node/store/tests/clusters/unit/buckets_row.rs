@@ -1,0 +1,28 @@
+//! Tests of `buckets::row`.
+
+use proptest::prelude::{prop_assert_eq, proptest};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use trellis_s3api::settings::Settings;
+use trellis_spec::register::Value as _;
+use trellis_spec::row::{Blob, Bucket};
+use trellis_store::buckets::row::BucketRow;
+use trellis_strategies::any_value;
+
+proptest! {
+    #[test]
+    fn a_bucket_comes_back_with_its_settings(
+        (bucket, settings) in any_value::<(Bucket, Settings)>(),
+        fields in any_value::<BTreeMap<u16, Blob>>(),
+    ) {
+        let row = BucketRow { bucket, settings: Arc::new(settings), fields };
+        let written = row.clone().write();
+        prop_assert_eq!(BucketRow::read(&written), Some(row.clone()));
+        let is_plain = row.settings.is_empty() && row.fields.is_empty();
+        prop_assert_eq!(written.extended().is_none(), is_plain);
+        // A listing has heads only: they tell the bucket, and nobody takes them for one without settings.
+        let head = written.head();
+        prop_assert_eq!(head.bucket(), Some(&row.bucket));
+        prop_assert_eq!(BucketRow::read(&head).is_some(), row.settings.is_empty());
+    }
+}

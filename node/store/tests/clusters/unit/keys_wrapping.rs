@@ -1,0 +1,21 @@
+//! Tests of `keys::wrapping`.
+
+use proptest::prelude::{any, prop_assert_eq, proptest};
+use ring::rand::SystemRandom;
+use trellis_store::keys::wrapping::SecretWrapping;
+use trellis_strategies::any_value;
+
+proptest! {
+    #[test]
+    fn a_wrapped_secret_opens_for_its_own_key_and_cluster_only(
+        (id, secret) in any_value::<(String, String)>(),
+        cut in any::<usize>(),
+    ) {
+        let wrapping = SecretWrapping::new(&[1; 32]);
+        let wrapped = wrapping.wrap(&SystemRandom::new(), &id, &secret);
+        prop_assert_eq!(wrapping.unwrap(&id, &wrapped), Some(secret));
+        prop_assert_eq!(wrapping.unwrap(&format!("{id}B"), &wrapped), None);
+        prop_assert_eq!(SecretWrapping::new(&[2; 32]).unwrap(&id, &wrapped), None);
+        prop_assert_eq!(wrapping.unwrap(&id, &wrapped[..cut % wrapped.len()]), None);
+    }
+}

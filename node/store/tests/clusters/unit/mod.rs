@@ -1,0 +1,12 @@
+//! Unit tests of the store.
+
+mod body_blocks_out;
+mod buckets_row;
+mod common_ids;
+mod keys_row;
+mod keys_wrapping;
+mod object_attributes;
+mod restore_cursor;
+mod shards_plan;
+mod uploads_idle;
+mod versions_convert;

@@ -1,0 +1,36 @@
+//! Tests of `object::attributes`.
+
+use proptest::prelude::{prop_assert_eq, proptest};
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use trellis_s3api::object::Metadata;
+use trellis_store::object::attributes::{
+    Headers, agreement, checksum, checksums, from_checksums, put_agreement, put_checksum, to_headers, to_metadata,
+};
+use trellis_strategies::any_value;
+
+proptest! {
+    #[test]
+    fn metadata_and_a_checksum_come_back(
+        metadata in any_value::<Metadata>(),
+        sum in any_value::<Option<ObjectChecksum>>(),
+    ) {
+        let mut headers = to_headers(&metadata);
+        put_checksum(&mut headers, sum);
+        prop_assert_eq!(to_metadata(&headers), metadata);
+        prop_assert_eq!(checksum(&headers), sum);
+    }
+
+    #[test]
+    fn checksums_come_back(mut sums in any_value::<Vec<Checksum>>()) {
+        sums.sort();
+        sums.dedup_by_key(|sum| sum.algorithm());
+        prop_assert_eq!(checksums(&from_checksums(&sums)), sums);
+    }
+
+    #[test]
+    fn an_agreement_comes_back(agreed in any_value::<Option<(Algorithm, ChecksumKind)>>()) {
+        let mut headers = Headers::new();
+        put_agreement(&mut headers, agreed);
+        prop_assert_eq!(agreement(&headers), agreed);
+    }
+}
