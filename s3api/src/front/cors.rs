@@ -19,7 +19,7 @@ pub(super) fn vary_by_origin(headers: &mut HeaderMap) {
     headers.insert(VARY, HeaderValue::from_static("Origin"));
 }
 
-impl<S: ObjectStore> ServerState<S> {
+impl ServerState {
     /// Whether the bucket of a request has CORS rules, if the request failed before its bucket was looked up.
     pub(super) async fn has_cors_after(&self, error: &S3Error, uri: Uri, host: Option<HeaderValue>) -> bool {
         // A second lookup would fail in the same way.

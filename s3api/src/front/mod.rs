@@ -56,31 +56,35 @@ use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
 use crate::settings::events::{Cause, caused_by};
 use crate::store::ObjectStore;
+use crate::store::erased::AnyStore;
 
 /// An S3 server for a store. Clones share all state.
 pub struct S3Server<S> {
-    pub(crate) state: Arc<ServerState<S>>,
+    store: Arc<S>,
+    state: Arc<ServerState>,
 }
 
 impl<S: ObjectStore> S3Server<S> {
     /// Creates a server for `store`.
     pub fn new(store: S, config: S3ServerConfig) -> S3Server<S> {
-        S3Server {
-            state: Arc::new(ServerState::new(store, config)),
-        }
+        let store = Arc::new(store);
+        let state = Arc::new(ServerState::new(AnyStore::new(Arc::clone(&store)), config));
+        S3Server { store, state }
     }
 
     /// The server's store.
     pub fn store(&self) -> &S {
-        &self.state.store
+        &self.store
     }
+}
 
+impl ServerState {
     /// Handles one request.
-    pub(crate) async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    async fn handle(self: &Arc<Self>, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
         let mut raw_body = RawBody::new(incoming, &parts.headers);
         raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
-        let request_id = self.state.request_id();
+        let request_id = self.request_id();
         raw_body.details.request_id = request_id.as_str().into();
         let response_context = ResponseContext {
             method: parts.method.clone(),
@@ -90,30 +94,29 @@ impl<S: ObjectStore> S3Server<S> {
         };
         let version = parts.version;
         let started = now();
-        let probe = self.state.probe(&parts).await;
+        let probe = self.probe(&parts).await;
         let is_health = probe.is_some();
-        let entry = (!is_health).then(|| self.state.entry(&parts, &raw_body)).flatten();
+        let entry = (!is_health).then(|| self.entry(&parts, &raw_body)).flatten();
         let cors_request = CorsRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
-        let cors_request = cors_request.and_then(|cors_request| Some((cors_request, self.state.target(&parts).ok()?)));
+        let cors_request = cors_request.and_then(|cors_request| Some((cors_request, self.target(&parts).ok()?)));
         // Kept for errors, which can occur before the bucket is known.
         let (uri, host) = (parts.uri.clone(), parts.headers.get(HOST).cloned());
         // Pinned in place, because the future is as large as the largest operation and each move would copy it.
         let response = pin!(async {
             match probe {
-                Some(probe) => Ok(self.state.probe_response(probe).await),
-                None => self.state.dispatch(parts, raw_body.clone()).await,
+                Some(probe) => Ok(self.probe_response(probe).await),
+                None => self.dispatch(parts, raw_body.clone()).await,
             }
         });
         // The CORS lookup runs concurrently, so that an unreachable store does not delay the response by two timeouts.
         let cors_headers = pin!(async {
-            self.state
-                .cors_headers(&cors_request.as_ref()?.0, &cors_request.as_ref()?.1)
+            self.cors_headers(&cors_request.as_ref()?.0, &cors_request.as_ref()?.1)
                 .await
         });
         let (result, cors_headers) = join(response, cors_headers).await;
         let keep_alive = raw_body.discard_remainder(version).await;
         let has_cors = match (raw_body.details.has_cors(), &result) {
-            (None, Err(error)) => Box::pin(self.state.has_cors_after(error, uri, host)).await,
+            (None, Err(error)) => Box::pin(self.has_cors_after(error, uri, host)).await,
             (known, _) => known.unwrap_or(false),
         };
         let mut response = respond(result, response_context);
@@ -122,7 +125,7 @@ impl<S: ObjectStore> S3Server<S> {
         }
         response.headers_mut().extend(cors_headers.into_iter().flatten());
         if !is_health {
-            (self.state.config.served)(RequestMetrics::of(&raw_body, &response, started));
+            (self.config.served)(RequestMetrics::of(&raw_body, &response, started));
         }
         if keep_alive == KeepAlive::Close {
             activity.mark_body_unread();
@@ -135,9 +138,7 @@ impl<S: ObjectStore> S3Server<S> {
             None => response,
         }
     }
-}
 
-impl<S: ObjectStore> ServerState<S> {
     async fn dispatch(self: &Arc<Self>, parts: Parts, raw_body: RawBody) -> Result<S3Response, S3Error> {
         if parts.method == Method::OPTIONS {
             let target = self.target(&parts);
@@ -283,6 +284,7 @@ pub(crate) fn host(parts: &Parts) -> &str {
 impl<S> Clone for S3Server<S> {
     fn clone(&self) -> S3Server<S> {
         S3Server {
+            store: Arc::clone(&self.store),
             state: Arc::clone(&self.state),
         }
     }

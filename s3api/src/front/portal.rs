@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::S3Server;
 use super::k2v::K2v;
-use super::serve::{RequestHandler, serve};
+use super::serve::{RequestHandler, ResponseFuture, serve};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload};
 use crate::bucket::{AccessKey, Caller, Credential};
@@ -122,7 +123,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
 
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        serve(self, ports, shutdown).await;
+        serve(Arc::new(self.clone()), ports, shutdown).await;
     }
 
     /// Authenticates an application request and reads its body.
@@ -164,7 +165,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let (path, now) = (parts.uri.path(), (self.config().clock)());
         let find = async |key: AccessKey| {
-            let stored = self.server.store().credential(&key);
+            let stored = self.server.state.store.credential(&key);
             self.pages.credential(parts, &key, stored).await.map_err(S3Error::from)
         };
         let identity =
@@ -199,9 +200,15 @@ impl<S: ObjectStore, P: PortalHandler> RequestHandler for Portal<S, P> {
         &self.server.state.config
     }
 
-    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
+        Box::pin(self.handle(request, activity))
+    }
+}
+
+impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
+    async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if is_below(S3_PREFIX, request.uri().path()) {
-            let mut response = self.server.handle(request, activity).await;
+            let mut response = self.server.state.respond_to(request, activity).await;
             sandbox(response.headers_mut());
             return response;
         }
@@ -248,31 +255,31 @@ impl<S: ItemStore, P: PortalHandler> Portal<S, P> {
     pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(&self.server, K2V_PREFIX);
         let handler = WithK2v(self.clone(), k2v.clone());
-        k2v.serve_in(&handler, ports, shutdown).await;
+        k2v.serve_in(Arc::new(handler), ports, shutdown).await;
     }
 }
 
 /// A portal that also serves K2V.
-struct WithK2v<S, P>(Portal<S, P>, K2v<S>);
+struct WithK2v<S, P>(Portal<S, P>, K2v);
 
 impl<S: ItemStore, P: PortalHandler> RequestHandler for WithK2v<S, P> {
     fn config(&self) -> &S3ServerConfig {
         self.0.config()
     }
 
-    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
+        Box::pin(self.handle(request, activity))
+    }
+}
+
+impl<S: ObjectStore, P: PortalHandler> WithK2v<S, P> {
+    async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if !is_below(K2V_PREFIX, request.uri().path()) {
             return self.0.respond_to(request, activity).await;
         }
         let mut response = self.1.respond_to(request, activity).await;
         sandbox(response.headers_mut());
         response
-    }
-}
-
-impl<S, P: Clone> Clone for WithK2v<S, P> {
-    fn clone(&self) -> WithK2v<S, P> {
-        WithK2v(self.0.clone(), self.1.clone())
     }
 }
 

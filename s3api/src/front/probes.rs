@@ -43,7 +43,7 @@ impl Probe {
     }
 }
 
-impl<S: ObjectStore> ServerState<S> {
+impl ServerState {
     /// The probe that a request is, unless it addresses an existing bucket. Nodes can also have host names below the domain.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
         let probe = Probe::of(parts)?;

@@ -2,26 +2,29 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, select};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, DATE, HeaderValue};
-use hyper::service::service_fn;
+use hyper::service::Service;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::S3Server;
+use super::k2v::{self, K2v};
 use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::descriptors::outside_reserve;
@@ -33,6 +36,7 @@ use crate::http::connection::tls::Certificates;
 use crate::http::response::ResponseBody;
 use crate::object::Timestamp;
 use crate::s3::config::S3ServerConfig;
+use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
 /// The maximum number of headers in a request.
@@ -51,35 +55,31 @@ const OVERDUE_GRACE_MS: u64 = 1_000;
 const LAST_REQUEST_MS: u64 = 500;
 
 /// The request handler of a port.
-pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
+pub(super) trait RequestHandler: Send + Sync + 'static {
     /// The configuration with the connection limits.
     fn config(&self) -> &S3ServerConfig;
 
     /// Handles one request.
-    fn respond_to(
-        &self,
-        request: Request<Incoming>,
-        activity: &Activity,
-    ) -> impl Future<Output = Response<ResponseBody>> + Send;
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a>;
 
-    /// Serves the requests of one connection.
-    fn serve_requests<C>(
-        &self,
-        connection: C,
-        peer: Peer,
-        activity: Activity,
-        shutdown: impl Future<Output = ()> + Send,
-    ) -> impl Future<Output = ()> + Send
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        serve_requests(self, connection, peer, activity, shutdown)
+    /// The K2V API, if the port serves nothing else. Its connections are parked while a poll waits.
+    fn as_k2v(&self) -> Option<&K2v> {
+        None
     }
 }
 
+pub(super) type ResponseFuture<'a> = BoxFuture<'a, Response<ResponseBody>>;
+
+/// A plain or encrypted connection. It is boxed, so that the HTTP library is compiled for only one type.
+pub(super) type Stream = Box<dyn Transport>;
+
+pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<C: AsyncRead + AsyncWrite + Unpin + Send> Transport for C {}
+
 /// The connections of one port.
-struct Connections<S> {
-    handler: S,
+struct Connections {
+    handler: Arc<dyn RequestHandler>,
     certificates: Option<Certificates>,
     /// Becomes `true` when the shutdown delay starts. The channel closes when the server stops.
     draining: watch::Receiver<bool>,
@@ -89,13 +89,13 @@ struct Connections<S> {
     warned_at: Option<usize>,
 }
 
-impl<S: ObjectStore> RequestHandler for S3Server<S> {
+impl RequestHandler for Arc<ServerState> {
     fn config(&self) -> &S3ServerConfig {
-        &self.state.config
+        &self.config
     }
 
-    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
-        self.handle(request, activity).await
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
+        Box::pin(self.handle(request, activity))
     }
 }
 
@@ -111,7 +111,7 @@ impl<S: ObjectStore> S3Server<S> {
 
     /// Like [`S3Server::serve`], on ports that may use TLS.
     pub async fn serve_ports(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        serve(self, ports, shutdown).await;
+        serve(Arc::new(Arc::clone(&self.state)), ports, shutdown).await;
     }
 
     /// Serves one connection over any byte stream, until it closes or `shutdown` completes.
@@ -119,19 +119,28 @@ impl<S: ObjectStore> S3Server<S> {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let activity = new_activity(&self.state.config);
-        serve_requests(self, connection, Peer::default(), activity, shutdown).await;
+        let (stop, stopped) = oneshot::channel();
+        let serving = serve_stream(&self.state, Box::new(connection), stopped);
+        let signal = pin!(async {
+            shutdown.await;
+            drop(stop);
+            pending::<()>().await;
+        });
+        select(signal, serving).await;
     }
 }
 
+/// Serves one connection until it closes or the sender of `stopped` is dropped.
+fn serve_stream(state: &Arc<ServerState>, stream: Stream, stopped: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
+    let activity = new_activity(&state.config);
+    let handler = Arc::new(Arc::clone(state));
+    serve_requests(handler, stream, Peer::default(), activity, Box::pin(stopped.map(drop)))
+}
+
 /// Serves the ports as [`S3Server::serve`] does.
-pub(crate) async fn serve(handler: &impl RequestHandler, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+pub(super) async fn serve(handler: Arc<dyn RequestHandler>, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
     let (start_draining, draining) = watch::channel(false);
-    let mut loops = JoinSet::new();
-    for port in ports {
-        let connections = Connections::new(handler.clone(), port.certificates, draining.clone());
-        loops.spawn(connections.accept(port.listener));
-    }
+    let mut loops = spawn_listeners(&handler, ports, draining);
     shutdown.await;
     let delay_ms = handler.config().shutdown_delay_ms;
     if delay_ms > 0 {
@@ -142,33 +151,48 @@ pub(crate) async fn serve(handler: &impl RequestHandler, ports: Vec<Port>, shutd
     while loops.join_next().await.is_some() {}
 }
 
+fn spawn_listeners(
+    handler: &Arc<dyn RequestHandler>,
+    ports: Vec<Port>,
+    draining: watch::Receiver<bool>,
+) -> JoinSet<()> {
+    let mut loops = JoinSet::new();
+    for port in ports {
+        let connections = Connections::new(Arc::clone(handler), port.certificates, draining.clone());
+        loops.spawn(connections.accept(port.listener));
+    }
+    loops
+}
+
 /// Performs the TLS handshake if the port uses TLS, and then serves the connection.
 async fn handshake_and_serve(
-    handler: &impl RequestHandler,
+    handler: Arc<dyn RequestHandler>,
     stream: TcpStream,
     certificates: Option<Certificates>,
     activity: Activity,
-    shutdown: impl Future<Output = ()> + Send,
+    shutdown: BoxFuture<'static, ()>,
 ) {
-    let peer = Peer::of(&stream);
-    let Some(certificates) = certificates else {
-        return handler.serve_requests(stream, peer, activity, shutdown).await;
+    let (mut peer, shutdown) = (Peer::of(&stream), shutdown.shared());
+    let stream: Stream = match certificates {
+        None => Box::new(stream),
+        Some(certificates) => {
+            // Boxed, so that a connection does not keep the state of the handshake.
+            let handshake = Box::pin(before_first_request(
+                certificates.accept(stream),
+                &activity,
+                shutdown.clone(),
+            ));
+            let Some(stream) = handshake.await.flatten().map(Box::new) else {
+                return;
+            };
+            peer = peer.with_tls(stream.get_ref().1.protocol_version());
+            stream
+        }
     };
-    // Boxed, so that a plain connection does not carry the state of TLS.
-    Box::pin(async move {
-        let shutdown = shutdown.shared();
-        let handshake = Box::pin(before_first_request(
-            certificates.accept(stream),
-            &activity,
-            shutdown.clone(),
-        ));
-        let Some(stream) = handshake.await.flatten().map(Box::new) else {
-            return;
-        };
-        let peer = peer.with_tls(stream.get_ref().1.protocol_version());
-        handler.serve_requests(stream, peer, activity, shutdown).await;
-    })
-    .await;
+    match handler.as_k2v() {
+        Some(k2v) => k2v::connection::serve_requests(k2v, stream, peer, activity, shutdown).await,
+        None => serve_requests(handler, stream, peer, activity, Box::pin(shutdown)).await,
+    }
 }
 
 /// Runs a step that precedes the first request of a connection. Returns `None` if the connection must be closed instead.
@@ -186,29 +210,33 @@ pub(super) async fn before_first_request<T>(
     }
 }
 
-pub(super) async fn serve_requests<C>(
-    handler: &impl RequestHandler,
-    connection: C,
+/// Serves the requests of one connection.
+pub(super) fn serve_requests(
+    handler: Arc<dyn RequestHandler>,
+    connection: Stream,
+    peer: Peer,
+    activity: Activity,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(drive(handler, connection, peer, activity, shutdown))
+}
+
+// The compiler cannot prove that this future is `Send` if it names the trait object in `Stream`.
+async fn drive(
+    handler: Arc<dyn RequestHandler>,
+    connection: impl Transport + 'static,
     peer: Peer,
     activity: Activity,
     shutdown: impl Future<Output = ()>,
-) where
-    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let service = service_fn(|mut request: Request<Incoming>| {
-        let client = handler.config().proxies.client(peer, request.headers());
-        request.extensions_mut().insert(client);
-        let (handler, activity) = (handler.clone(), activity.clone());
-        async move {
-            let version = request.version();
-            let open = activity.open(version);
-            let response = handler.respond_to(request, &activity).await;
-            Ok::<_, Infallible>(prepare_response(response, version, &activity, open))
-        }
-    });
+) {
     let config = handler.config();
     let builder = builder(config);
     let socket = Socket::new(connection, activity.clone());
+    let service = Requests {
+        handler: Arc::clone(&handler),
+        peer,
+        activity: activity.clone(),
+    };
     let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     supervise(
         connection,
@@ -218,6 +246,31 @@ pub(super) async fn serve_requests<C>(
         shutdown,
     )
     .await;
+}
+
+/// The requests of one connection.
+struct Requests {
+    handler: Arc<dyn RequestHandler>,
+    peer: Peer,
+    activity: Activity,
+}
+
+impl Service<Request<Incoming>> for Requests {
+    type Response = Response<OpenBody<ResponseBody>>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        let client = self.handler.config().proxies.client(self.peer, request.headers());
+        request.extensions_mut().insert(client);
+        let (handler, activity) = (Arc::clone(&self.handler), self.activity.clone());
+        Box::pin(async move {
+            let version = request.version();
+            let open = activity.open(version);
+            let response = handler.respond_to(request, &activity).await;
+            Ok(prepare_response(response, version, &activity, open))
+        })
+    }
 }
 
 /// Prepares a response for the HTTP library. Its request stays open until the body has been sent.
@@ -272,8 +325,12 @@ pub(super) async fn supervise<C: Future>(
     let _ = timeout(Duration::from_millis(grace_ms), connection).await;
 }
 
-impl<S: RequestHandler> Connections<S> {
-    fn new(handler: S, certificates: Option<Certificates>, draining: watch::Receiver<bool>) -> Connections<S> {
+impl Connections {
+    fn new(
+        handler: Arc<dyn RequestHandler>,
+        certificates: Option<Certificates>,
+        draining: watch::Receiver<bool>,
+    ) -> Connections {
         Connections {
             handler,
             certificates,
@@ -355,10 +412,8 @@ impl<S: RequestHandler> Connections<S> {
         }
         let (handler, certificates) = (self.handler.clone(), self.certificates.clone());
         let (mut stopped, watched) = (self.draining.clone(), activity.clone());
-        let connection = Box::pin(async move {
-            let shutdown = async { while stopped.changed().await.is_ok() {} };
-            handshake_and_serve(&handler, stream, certificates, watched, shutdown).await;
-        });
+        let shutdown = Box::pin(async move { while stopped.changed().await.is_ok() {} });
+        let connection = Box::pin(handshake_and_serve(handler, stream, certificates, watched, shutdown));
         let downloads = self.handler.config().downloads.clone();
         let task = self
             .tasks

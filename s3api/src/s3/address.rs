@@ -14,6 +14,7 @@ use crate::object::lock::Bypass;
 use crate::object::version::VersionId;
 use crate::object::{BesideChange, ObjectInfo, ObjectKey};
 use crate::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use crate::store::erased::{AnyReader, AnyStore};
 use crate::store::versions::ObjectVersion;
 use crate::store::{ObjectStore, Origin};
 
@@ -35,23 +36,23 @@ impl<'a> Address<'a> {
         self.version.map(|version| ObjectVersion { key: self.key, version })
     }
 
-    pub(crate) async fn get<S: ObjectStore>(self, store: &S) -> Result<S::Reader, StoreError> {
+    pub(crate) async fn get(self, store: &AnyStore) -> Result<AnyReader, StoreError> {
         match self.by_id() {
             None => store.get_object(self.bucket, self.key).await,
             Some(object) => Box::pin(store.get_version(self.bucket, object)).await,
         }
     }
 
-    pub(crate) async fn head<S: ObjectStore>(self, store: &S) -> Result<ObjectInfo, StoreError> {
+    pub(crate) async fn head(self, store: &AnyStore) -> Result<ObjectInfo, StoreError> {
         match self.by_id() {
             None => store.head_object(self.bucket, self.key).await,
             Some(object) => Box::pin(store.head_version(self.bucket, object, None)).await,
         }
     }
 
-    pub(crate) async fn head_with_key<S: ObjectStore>(
+    pub(crate) async fn head_with_key(
         self,
-        store: &S,
+        store: &AnyStore,
         customer_key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
         match self.by_id() {
@@ -61,9 +62,9 @@ impl<'a> Address<'a> {
     }
 
     /// Like [`head_with_key`](Self::head_with_key), in the request's read mode if it has one.
-    pub(crate) async fn head_in_mode<S: ObjectStore>(
+    pub(crate) async fn head_in_mode(
         self,
-        store: &S,
+        store: &AnyStore,
         customer_key: Option<&CustomerKey>,
         modal: Option<&ModalRead>,
     ) -> Result<ObjectInfo, StoreError> {
@@ -73,9 +74,9 @@ impl<'a> Address<'a> {
         modal.record(Box::pin(store.head_object_with(self.bucket, self.key, customer_key, modal.guarantee)).await)
     }
 
-    pub(crate) async fn change_beside<S: ObjectStore>(
+    pub(crate) async fn change_beside(
         self,
-        store: &S,
+        store: &AnyStore,
         origin: &Origin,
         change: BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
@@ -85,9 +86,9 @@ impl<'a> Address<'a> {
         }
     }
 
-    pub(crate) async fn put_annotation<S: ObjectStore>(
+    pub(crate) async fn put_annotation(
         self,
-        store: &S,
+        store: &AnyStore,
         origin: &Origin,
         put: PutAnnotation,
         text: Body,
@@ -103,20 +104,16 @@ impl<'a> Address<'a> {
         }
     }
 
-    pub(crate) async fn get_annotation<S: ObjectStore>(
-        self,
-        store: &S,
-        name: &AnnotationName,
-    ) -> Result<S::Reader, StoreError> {
+    pub(crate) async fn get_annotation(self, store: &AnyStore, name: &AnnotationName) -> Result<AnyReader, StoreError> {
         match self.by_id() {
             None => store.get_annotation(self.bucket, self.key, name).await,
             Some(object) => store.get_version_annotation(self.bucket, object, name).await,
         }
     }
 
-    pub(crate) async fn list_annotations<S: ObjectStore>(
+    pub(crate) async fn list_annotations(
         self,
-        store: &S,
+        store: &AnyStore,
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
         match self.by_id() {
@@ -125,9 +122,9 @@ impl<'a> Address<'a> {
         }
     }
 
-    pub(crate) async fn delete_annotation<S: ObjectStore>(
+    pub(crate) async fn delete_annotation(
         self,
-        store: &S,
+        store: &AnyStore,
         origin: &Origin,
         name: &AnnotationName,
         condition: WriteCondition,

@@ -17,7 +17,7 @@ use crate::http::headers;
 use crate::http::uri::{Query, Target};
 use crate::object::ObjectKey;
 use crate::object::version::VersionId;
-use crate::store::{ObjectStore, Origin};
+use crate::store::Origin;
 
 /// The parameters of a presigned URL that belong to the signature.
 const SIGNATURE_PARAMETERS: [&str; 8] = [
@@ -91,11 +91,7 @@ impl S3Request {
     }
 
     /// Authorises the operation and returns its bucket. `grant` is the permission that a key's grant must include.
-    pub(crate) async fn authorize<S: ObjectStore>(
-        &self,
-        server: &ServerState<S>,
-        grant: Action,
-    ) -> Result<BucketInfo, S3Error> {
+    pub(crate) async fn authorize(&self, server: &ServerState, grant: Action) -> Result<BucketInfo, S3Error> {
         let authorizer = self.authorizer(server).await?;
         authorizer.authorize(server, grant).await?;
         acl::authorize_headers(server, &authorizer, self).await?;
@@ -103,7 +99,7 @@ impl S3Request {
     }
 
     /// Looks up the request's bucket and its access rules, without authorising the operation yet.
-    pub(crate) async fn authorizer<S: ObjectStore>(&self, server: &ServerState<S>) -> Result<Authorizer<'_>, S3Error> {
+    pub(crate) async fn authorizer(&self, server: &ServerState) -> Result<Authorizer<'_>, S3Error> {
         let name = self.target.bucket().ok_or(Code::InvalidURI)?;
         Authorizer::for_bucket(self, server, name, EXPECTED_OWNER).await
     }

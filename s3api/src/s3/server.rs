@@ -13,10 +13,11 @@ use crate::error::StoreError;
 use crate::settings::Setting;
 use crate::settings::cors::Rules;
 use crate::store::ObjectStore;
+use crate::store::erased::AnyStore;
 
 /// The store, the configuration and the caches of a server.
-pub(crate) struct ServerState<S> {
-    pub(crate) store: S,
+pub(crate) struct ServerState {
+    pub(crate) store: AnyStore,
     pub(crate) config: S3ServerConfig,
     /// Makes the request IDs of this process differ from those of other processes.
     seed: u64,
@@ -25,8 +26,8 @@ pub(crate) struct ServerState<S> {
     cors_cache: CorsCache,
 }
 
-impl<S: ObjectStore> ServerState<S> {
-    pub(crate) fn new(store: S, config: S3ServerConfig) -> ServerState<S> {
+impl ServerState {
+    pub(crate) fn new(store: AnyStore, config: S3ServerConfig) -> ServerState {
         ServerState {
             store,
             config,

@@ -22,6 +22,7 @@
 
 pub mod annotations;
 pub mod conformance;
+pub(crate) mod erased;
 mod interface;
 pub mod items;
 pub mod listing;

@@ -15,7 +15,6 @@ use crate::http::error::{Code, S3Error};
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 /// What a request does with items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,8 +45,8 @@ impl Permission {
 }
 
 /// Returns the bucket if the caller has the permission for the path of the request.
-pub(super) async fn authorize<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(super) async fn authorize(
+    server: &ServerState,
     request: &S3Request,
     permission: Permission,
 ) -> Result<BucketInfo, S3Error> {
@@ -61,8 +60,8 @@ pub(super) struct BatchAuthorizer<'c>(Authorizer<'c>);
 
 impl<'c> BatchAuthorizer<'c> {
     /// Rejects a caller without the grant, before the body is read.
-    pub(super) async fn new<S: ObjectStore>(
-        server: &ServerState<S>,
+    pub(super) async fn new(
+        server: &ServerState,
         request: &'c S3Request,
         grant: Action,
     ) -> Result<BatchAuthorizer<'c>, S3Error> {

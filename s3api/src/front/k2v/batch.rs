@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+use super::Backend;
 use super::Outcome;
 use super::authorization::{BatchAuthorizer, Permission, read_body};
 use super::input::{check_key, check_length, check_read_mode, check_token, in_entry, invalid, key_range, parse_batch};
@@ -19,8 +20,8 @@ use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
 use crate::http::error::S3Error;
 use crate::s3::request::S3Request;
-use crate::s3::server::ServerState;
-use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, RangePage};
+use crate::store::erased::DynItemStore;
+use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemWrite, KeyRange, RangePage};
 
 const BODY_MAX_BYTES: usize = 16 << 20;
 /// The maximum number of entries in an InsertBatch or a DeleteBatch.
@@ -84,8 +85,8 @@ struct Scan {
 }
 
 /// The response to ReadBatch.
-struct Results<S> {
-    server: Arc<ServerState<S>>,
+struct Results {
+    server: Arc<Backend>,
     bucket: BucketInfo,
     /// The searches that have not started.
     queued: std::vec::IntoIter<Scan>,
@@ -96,7 +97,7 @@ struct Results<S> {
     is_first: bool,
 }
 
-pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<Outcome, S3Error> {
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
@@ -108,10 +109,7 @@ pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S
     write_all(server, &bucket, writes).await
 }
 
-pub(super) async fn read<S: ItemStore>(
-    server: &Arc<ServerState<S>>,
-    mut request: S3Request,
-) -> Result<Outcome, S3Error> {
+pub(super) async fn read(server: &Arc<Backend>, mut request: S3Request) -> Result<Outcome, S3Error> {
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Read).await?;
     check_read_mode(&request.headers)?;
@@ -131,7 +129,7 @@ pub(super) async fn read<S: ItemStore>(
     json::stream(results).await.map(Outcome::Response)
 }
 
-pub(super) async fn delete<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<Outcome, S3Error> {
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
@@ -142,7 +140,7 @@ pub(super) async fn delete<S: ItemStore>(server: &ServerState<S>, mut request: S
     for group in scans.chunks_mut(CONCURRENT_DELETIONS) {
         let running: Vec<_> = group
             .iter_mut()
-            .map(|scan| scan.delete(&server.store, &bucket))
+            .map(|scan| scan.delete(&*server.items, &bucket))
             .collect();
         counts.extend(try_join_all(running).await?);
     }
@@ -238,7 +236,7 @@ impl Scan {
     }
 
     /// Reads the matching items of the next page.
-    async fn read_page<S: ItemStore>(&self, store: &S, bucket: &BucketInfo) -> Result<RangePage<Item>, StoreError> {
+    async fn read_page(&self, store: &dyn DynItemStore, bucket: &BucketInfo) -> Result<RangePage<Item>, StoreError> {
         let Cursor { range, page_limit, .. } = &self.cursor;
         let mut page = match range.start.as_ref().filter(|_| self.search.single_item) {
             Some(sort) => {
@@ -256,7 +254,7 @@ impl Scan {
     }
 
     /// Deletes the values that the scan reads, and returns the number of items. A concurrent write survives.
-    async fn delete<S: ItemStore>(&mut self, store: &S, bucket: &BucketInfo) -> Result<usize, StoreError> {
+    async fn delete(&mut self, store: &dyn DynItemStore, bucket: &BucketInfo) -> Result<usize, StoreError> {
         let mut deleted = 0;
         loop {
             let page = self.read_page(store, bucket).await?;
@@ -278,14 +276,14 @@ impl Scan {
     }
 }
 
-impl<S: ItemStore> Results<S> {
+impl Results {
     /// Reads the first pages of the next searches. All reads finish before anything is sent, because a slow client would
     /// otherwise leave some of them suspended beyond their deadlines.
     async fn start_searches(&mut self) -> Result<(), StoreError> {
         let scans: Vec<Scan> = self.queued.by_ref().take(CONCURRENT_SEARCHES).collect();
         let reads: Vec<_> = scans
             .iter()
-            .map(|scan| scan.read_page(&self.server.store, &self.bucket))
+            .map(|scan| scan.read_page(&*self.server.items, &self.bucket))
             .collect();
         let pages = try_join_all(reads).await?;
         self.started = scans.into_iter().zip(pages).collect();
@@ -293,10 +291,10 @@ impl<S: ItemStore> Results<S> {
     }
 }
 
-impl<S: ItemStore> Document for Results<S> {
+impl Document for Results {
     async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         let (mut scan, page) = if let Some(scan) = self.current.take() {
-            let page = scan.read_page(&self.server.store, &self.bucket).await?;
+            let page = scan.read_page(&*self.server.items, &self.bucket).await?;
             (scan, page)
         } else {
             if self.started.is_empty() {

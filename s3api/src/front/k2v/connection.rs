@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Shared};
 use hyper::body::Incoming;
 use hyper::header::CONNECTION;
 use hyper::server::conn::http1;
@@ -22,13 +22,14 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::{K2v, Progress};
-use crate::front::serve::{self, HEADERS_MAX, RequestHandler as _, before_first_request, prepare_response, supervise};
+use crate::front::serve::{
+    self, HEADERS_MAX, RequestHandler as _, Stream, before_first_request, prepare_response, supervise,
+};
 use crate::http::connection::activity::{Activity, OpenBody};
 use crate::http::connection::peer::Peer;
 use crate::http::connection::rewind::Rewind;
 use crate::http::connection::socket::Socket;
 use crate::http::response::ResponseBody;
-use crate::store::items::ItemStore;
 
 /// How the preface of HTTP/2 starts. No request of HTTP/1 has this method.
 const HTTP_2_PREFACE: &[u8] = b"PRI";
@@ -45,8 +46,8 @@ struct Parked {
 }
 
 /// Serves requests from one instance of the library's connection.
-struct Session<S> {
-    handler: K2v<S>,
+struct Session {
+    handler: K2v,
     peer: Peer,
     activity: Activity,
     /// The response to the placeholder, if the connection was parked.
@@ -55,22 +56,23 @@ struct Session<S> {
 }
 
 /// Serves the requests of one connection.
-pub(super) async fn serve_requests<S: ItemStore, C>(
-    handler: &K2v<S>,
-    connection: C,
+pub(in crate::front) async fn serve_requests(
+    handler: &K2v,
+    connection: Stream,
     peer: Peer,
     activity: Activity,
-    shutdown: impl Future<Output = ()> + Send,
-) where
-    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+    shutdown: Shared<BoxFuture<'static, ()>>,
+) {
     // The futures of all states but the parked one are boxed, so that they take no memory in that state.
-    let (mut connection, shutdown) = (Rewind::new(connection), shutdown.shared());
+    let mut connection = Rewind::new(connection);
     let start = connection.peek(HTTP_2_PREFACE.len());
     let start = Box::pin(before_first_request(start, &activity, shutdown.clone())).await;
     match start.flatten().map(|start| start.starts_with(HTTP_2_PREFACE)) {
         None => return,
-        Some(true) => return Box::pin(serve::serve_requests(handler, connection, peer, activity, shutdown)).await,
+        Some(true) => {
+            let handler = Arc::new(handler.clone());
+            return serve::serve_requests(handler, Box::new(connection), peer, activity, Box::pin(shutdown)).await;
+        }
         Some(false) => {}
     }
     let mut resumed = None;
@@ -103,12 +105,13 @@ async fn disconnected(connection: &mut Rewind<impl AsyncRead + AsyncWrite + Unpi
     }
 }
 
-impl<S: ItemStore> Session<S> {
+impl Session {
     /// Serves requests until one of them must wait. Returns `None` if the connection has ended.
-    async fn run<C>(self, connection: Rewind<C>, shutdown: impl Future<Output = ()>) -> Option<(Rewind<C>, Parked)>
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn run(
+        self,
+        connection: Rewind<Stream>,
+        shutdown: impl Future<Output = ()>,
+    ) -> Option<(Rewind<Stream>, Parked)> {
         let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
         let socket = TokioIo::new(Socket::new(connection, activity.clone()));
         let mut http = http1::Builder::new()
@@ -142,7 +145,7 @@ impl<S: ItemStore> Session<S> {
     }
 }
 
-impl<S: ItemStore> Service<Request<Incoming>> for Session<S> {
+impl Service<Request<Incoming>> for Session {
     type Response = OpenResponse;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<OpenResponse, Infallible>>;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName};
 
+use super::Backend;
 use super::Outcome;
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_key, check_read_mode, check_token, invalid};
@@ -16,8 +17,7 @@ use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::response::{Content, S3Response};
 use crate::s3::request::S3Request;
-use crate::s3::server::ServerState;
-use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, PolledItem};
+use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemWrite, PolledItem};
 
 const TOKEN_HEADER: &str = "x-garage-causality-token";
 const BINARY: &str = "application/octet-stream";
@@ -31,19 +31,15 @@ enum Format {
     Either,
 }
 
-pub(super) async fn read<S: ItemStore>(server: &ServerState<S>, request: S3Request) -> Result<Outcome, S3Error> {
+pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
-    let item = server.store.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
+    let item = server.items.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
     Ok(Outcome::Response(format.response(&item)))
 }
 
-pub(super) async fn poll<S: ItemStore>(
-    server: &Arc<ServerState<S>>,
-    request: S3Request,
-    shutdown: Shutdown,
-) -> Result<Outcome, S3Error> {
+pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Shutdown) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
@@ -55,7 +51,7 @@ pub(super) async fn poll<S: ItemStore>(
     let token = request.query.get("causality_token").unwrap_or_default().to_owned();
     let server = Arc::clone(server);
     Ok(Outcome::Poll(Box::pin(async move {
-        let poll = |timeout| server.store.poll_item(&bucket, &key, &token, timeout);
+        let poll = |timeout| server.items.poll_item(&bucket, &key, &token, timeout);
         match shutdown.poll(timeout, poll).await? {
             PolledItem::Unchanged => Ok(S3Response::empty(StatusCode::NOT_MODIFIED)),
             PolledItem::Changed(item) => Ok(format.response(&item)),
@@ -64,7 +60,7 @@ pub(super) async fn poll<S: ItemStore>(
     })))
 }
 
-pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S3Request) -> Result<Outcome, S3Error> {
+pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Insert).await?;
     let mut write = tombstone(&request)?;
     let body = read_body(request.take_body(), &request, ITEM_VALUE_MAX_BYTES).await?;
@@ -73,17 +69,17 @@ pub(super) async fn insert<S: ItemStore>(server: &ServerState<S>, mut request: S
     write_all(server, &bucket, vec![write]).await
 }
 
-pub(super) async fn delete<S: ItemStore>(server: &ServerState<S>, request: S3Request) -> Result<Outcome, S3Error> {
+pub(super) async fn delete(server: &Backend, request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Delete).await?;
     write_all(server, &bucket, vec![tombstone(&request)?]).await
 }
 
-pub(super) async fn write_all<S: ItemStore>(
-    server: &ServerState<S>,
+pub(super) async fn write_all(
+    server: &Backend,
     bucket: &BucketInfo,
     writes: Vec<ItemWrite>,
 ) -> Result<Outcome, S3Error> {
-    server.store.write_items(bucket, writes).await?;
+    server.items.write_items(bucket, writes).await?;
     Ok(Outcome::Response(S3Response::empty(StatusCode::NO_CONTENT)))
 }
 

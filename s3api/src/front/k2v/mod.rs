@@ -5,7 +5,7 @@
 
 mod authorization;
 mod batch;
-mod connection;
+pub(super) mod connection;
 mod input;
 mod item;
 mod json;
@@ -13,6 +13,7 @@ mod range;
 mod route;
 mod shutdown;
 
+use std::ops::Deref;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +24,11 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::probes::{HEALTH_PATH, Probe};
-use super::serve::{RequestHandler, serve};
+use super::serve::{RequestHandler, ResponseFuture, serve};
 use super::{S3Server, cors};
 use crate::access::rate::Metered;
 use crate::auth::source::UnreadBody;
@@ -36,7 +36,6 @@ use crate::auth::{self, Service};
 use crate::bucket::{AccessKey, Caller};
 use crate::http::connection::activity::Activity;
 use crate::http::connection::now;
-use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::error::{Code, S3Error};
 use crate::http::raw_body::{KeepAlive, RawBody};
@@ -48,6 +47,8 @@ use crate::s3::context::RequestContext;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
+use crate::store::ObjectStore;
+use crate::store::erased::DynItemStore;
 use crate::store::items::ItemStore;
 use route::Route;
 use shutdown::Shutdown;
@@ -56,10 +57,25 @@ use shutdown::Shutdown;
 const CONNECTIONS_FACTOR: usize = 4;
 
 /// The K2V API of a store. Clones share everything.
-pub(super) struct K2v<S>(Arc<Shared<S>>);
+#[derive(Clone)]
+pub(super) struct K2v(Arc<Shared>);
 
-struct Shared<S> {
-    server: Arc<ServerState<S>>,
+/// The state of the S3 server, with the store's items.
+struct Backend {
+    state: Arc<ServerState>,
+    items: Arc<dyn DynItemStore>,
+}
+
+impl Deref for Backend {
+    type Target = ServerState;
+
+    fn deref(&self) -> &ServerState {
+        &self.state
+    }
+}
+
+struct Shared {
+    server: Arc<Backend>,
     /// The S3 server's configuration, with the limits of K2V connections.
     config: S3ServerConfig,
     /// The prefix of every path.
@@ -97,17 +113,20 @@ impl<S: ItemStore> S3Server<S> {
     /// end within a second.
     pub async fn serve_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(self, "");
-        k2v.serve_in(&k2v, ports, shutdown).await;
+        k2v.serve_in(Arc::new(k2v.clone()), ports, shutdown).await;
     }
 }
 
-impl<S: ItemStore> K2v<S> {
-    pub(super) fn new(server: &S3Server<S>, prefix: &'static str) -> K2v<S> {
+impl K2v {
+    pub(super) fn new(server: &S3Server<impl ItemStore>, prefix: &'static str) -> K2v {
         let mut config = server.state.config.clone();
         config.connections_max = config.connections_max.saturating_mul(CONNECTIONS_FACTOR);
         config.header_max_bytes = config.header_max_bytes.saturating_add(input::TOKEN_MAX_BYTES);
         K2v(Arc::new(Shared {
-            server: Arc::clone(&server.state),
+            server: Arc::new(Backend {
+                state: Arc::clone(&server.state),
+                items: server.store.clone(),
+            }),
             config,
             prefix,
             stopping: watch::Sender::new(false),
@@ -118,7 +137,7 @@ impl<S: ItemStore> K2v<S> {
     /// the shutdown delay, their clients would reconnect in a tight loop.
     pub(super) async fn serve_in(
         &self,
-        handler: &impl RequestHandler,
+        handler: Arc<dyn RequestHandler>,
         ports: Vec<Port>,
         shutdown: impl Future<Output = ()>,
     ) {
@@ -267,8 +286,8 @@ impl<S: ItemStore> K2v<S> {
 }
 
 /// Selects the handler of an operation. Each is boxed, so that a request has the size of its own handler.
-fn perform<'a, S: ItemStore>(
-    server: &'a Arc<ServerState<S>>,
+fn perform<'a>(
+    server: &'a Arc<Backend>,
     route: Route,
     request: S3Request,
     stopping: &watch::Sender<bool>,
@@ -309,35 +328,22 @@ impl Exchange {
     }
 }
 
-impl<S: ItemStore> RequestHandler for K2v<S> {
+impl RequestHandler for K2v {
     fn config(&self) -> &S3ServerConfig {
         &self.0.config
     }
 
-    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
-        let progress = Box::pin(self.start(request, activity)).await;
-        match progress {
-            Progress::Done(response) => response,
-            Progress::Waiting(response) => response.await,
-        }
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
+        Box::pin(async move {
+            let progress = Box::pin(self.start(request, activity)).await;
+            match progress {
+                Progress::Done(response) => response,
+                Progress::Waiting(response) => response.await,
+            }
+        })
     }
 
-    fn serve_requests<C>(
-        &self,
-        connection: C,
-        peer: Peer,
-        activity: Activity,
-        shutdown: impl Future<Output = ()> + Send,
-    ) -> impl Future<Output = ()> + Send
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        connection::serve_requests(self, connection, peer, activity, shutdown)
-    }
-}
-
-impl<S> Clone for K2v<S> {
-    fn clone(&self) -> K2v<S> {
-        K2v(Arc::clone(&self.0))
+    fn as_k2v(&self) -> Option<&K2v> {
+        Some(self)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
+use super::Backend;
 use super::Outcome;
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_length, check_read_mode, key_range, parameter};
@@ -15,8 +16,7 @@ use crate::error::StoreError;
 use crate::http::error::S3Error;
 use crate::http::response::S3Response;
 use crate::s3::request::S3Request;
-use crate::s3::server::ServerState;
-use crate::store::items::{ItemStore, KeyRange, RangePage};
+use crate::store::items::{KeyRange, RangePage};
 
 /// The maximum number of entries that are requested from the store at once.
 const PAGE_MAX_ENTRIES: usize = 1000;
@@ -99,18 +99,15 @@ struct IndexEntry<'k> {
 }
 
 /// The response to ReadIndex.
-struct Index<S> {
-    server: Arc<ServerState<S>>,
+struct Index {
+    server: Arc<Backend>,
     bucket: BucketInfo,
     /// Taken when the response starts, which repeats it.
     query: Option<IndexQuery>,
     cursor: Cursor,
 }
 
-pub(super) async fn read_index<S: ItemStore>(
-    server: &Arc<ServerState<S>>,
-    request: S3Request,
-) -> Result<Outcome, S3Error> {
+pub(super) async fn read_index(server: &Arc<Backend>, request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::List).await?;
     check_read_mode(&request.headers)?;
     let [prefix, start, end] = ["prefix", "start", "end"].map(|name| request.query.text(name));
@@ -130,12 +127,12 @@ pub(super) async fn read_index<S: ItemStore>(
     json::stream(index).await.map(Outcome::Response)
 }
 
-impl<S: ItemStore> Document for Index<S> {
+impl Document for Index {
     async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");
         }
-        let (store, cursor) = (&self.server.store, &mut self.cursor);
+        let (store, cursor) = (&*self.server.items, &mut self.cursor);
         let page = store.read_index(&self.bucket, &cursor.range, cursor.page_limit).await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
             let entry = IndexEntry {
@@ -167,8 +164,8 @@ struct PollResult<'c> {
     seen_marker: &'c str,
 }
 
-pub(super) async fn poll<S: ItemStore>(
-    server: &Arc<ServerState<S>>,
+pub(super) async fn poll(
+    server: &Arc<Backend>,
     mut request: S3Request,
     shutdown: Shutdown,
 ) -> Result<Outcome, S3Error> {
@@ -185,7 +182,11 @@ pub(super) async fn poll<S: ItemStore>(
     check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
     let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
     let poll = Box::pin(async move {
-        let poll = |timeout| (server.store).poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout);
+        let poll = |timeout| {
+            server
+                .items
+                .poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout)
+        };
         let Some(changes) = shutdown.poll(timeout, poll).await? else {
             return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));
         };

@@ -17,6 +17,7 @@ use std::collections::hash_map::RandomState;
 use std::fmt;
 use std::future::Future;
 use std::hash::BuildHasher as _;
+use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,7 +30,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::serve::{RequestHandler, serve};
+use super::serve::{RequestHandler, ResponseFuture, serve};
 use super::{S3Server, cors, host};
 use crate::auth::Payload;
 use crate::auth::source::UnreadBody;
@@ -81,10 +82,10 @@ const REDIRECTS_MAX: usize = 10;
 const CACHED_WEBSITES_MAX: usize = 1_000;
 
 /// Serves buckets as websites. Clones share all state.
-pub struct Websites<S>(Arc<Shared<S>>);
+pub struct Websites<S>(Arc<WebsiteServer>, PhantomData<S>);
 
-struct Shared<S> {
-    server: Arc<ServerState<S>>,
+struct WebsiteServer {
+    server: Arc<ServerState>,
     domain: Option<String>,
     /// The parsed website configuration of each recently used bucket.
     cache: Mutex<HashMap<BucketId, CachedWebsite>>,
@@ -111,22 +112,27 @@ impl<S: ObjectStore> S3Server<S> {
     /// Creates a website server with the same store and limits. `domain` is an additional base domain for buckets,
     /// without a leading dot.
     pub fn websites(&self, domain: Option<String>) -> Websites<S> {
-        Websites(Arc::new(Shared {
-            server: Arc::clone(&self.state),
-            domain,
-            cache: Mutex::default(),
-            seed: RandomState::new().hash_one("request ids of websites"),
-            requests: AtomicU64::new(0),
-        }))
+        Websites(
+            Arc::new(WebsiteServer {
+                server: Arc::clone(&self.state),
+                domain,
+                cache: Mutex::default(),
+                seed: RandomState::new().hash_one("request ids of websites"),
+                requests: AtomicU64::new(0),
+            }),
+            PhantomData,
+        )
     }
 }
 
 impl<S: ObjectStore> Websites<S> {
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        serve(self, ports, shutdown).await;
+        serve(self.0.clone(), ports, shutdown).await;
     }
+}
 
+impl WebsiteServer {
     /// Builds the response to a request. Adds the CORS headers to `cors_headers`, because they also apply to an error.
     async fn build_response(
         &self,
@@ -147,7 +153,7 @@ impl<S: ObjectStore> Websites<S> {
         let origin = Origin::new(is_tls || is_proxied_tls, host(parts));
         let bucket = self.bucket(origin.host).await?;
         raw_body.details.website_request(&bucket.name, parts.uri.path());
-        let rules = self.0.server.cors_rules(&bucket).await?;
+        let rules = self.server.cors_rules(&bucket).await?;
         if rules.is_some() {
             cors::vary_by_origin(cors_headers);
         }
@@ -218,7 +224,7 @@ impl<S: ObjectStore> Websites<S> {
 
     /// The bucket names that a host may stand for, in order of precedence.
     fn names(&self, host: &str) -> Vec<BucketName> {
-        let short = uri::bucket_in_host(host, self.0.domain.as_deref());
+        let short = uri::bucket_in_host(host, self.domain.as_deref());
         let names = short.into_iter().chain([host.to_ascii_lowercase()]);
         names.filter_map(|name| BucketName::parse(&name).ok()).collect()
     }
@@ -226,7 +232,7 @@ impl<S: ObjectStore> Websites<S> {
     /// The bucket with one of the names that the host may stand for.
     async fn bucket(&self, host: &str) -> Result<BucketInfo, S3Error> {
         for name in self.names(host) {
-            match self.0.server.store.bucket(&name).await {
+            match self.server.store.bucket(&name).await {
                 Err(StoreError::NoSuchBucket) => {}
                 found => return Ok(found?),
             }
@@ -236,8 +242,8 @@ impl<S: ObjectStore> Websites<S> {
 
     /// The bucket's website configuration, from the cache if its settings have not changed.
     async fn website(&self, bucket: &BucketInfo) -> Result<Arc<Website>, S3Error> {
-        let settings = self.0.server.store.settings(bucket).await?;
-        let cache = || self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let settings = self.server.store.settings(bucket).await?;
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((from, website)) = cache().get(&bucket.id)
             && Arc::ptr_eq(from, &settings)
         {
@@ -289,7 +295,7 @@ impl<S: ObjectStore> Websites<S> {
             Err(error) if error.code == Code::AccessDenied => return Ok(false),
             authorized => authorized?,
         }
-        let store = &self.0.server.store;
+        let store = &self.server.store;
         let modal = ModalRead::of(&HeaderMap::new(), &*store.settings(visit.bucket).await?, false)?;
         let guarantee = modal.map_or(Guarantee::Linearizable, |modal| modal.guarantee);
         match store.head_object_with(visit.bucket, &key, None, guarantee).await.result {
@@ -336,7 +342,7 @@ impl<S: ObjectStore> Websites<S> {
         let (_, mut request) = self.object_request(visit, key, visit.parts.headers.clone(), Caller::Anonymous)?;
         // Visitors do not choose a read mode.
         consistency::remove_choice(&mut request.headers);
-        let mut authorizer = request.authorizer(&self.0.server).await?;
+        let mut authorizer = request.authorizer(&self.server).await?;
         if !authorizer.rules().policy_grants_anonymous_reads() {
             authorizer.bucket.grants.push(Grant {
                 key: AccessKey(EVERYONE.to_owned()),
@@ -344,7 +350,7 @@ impl<S: ObjectStore> Websites<S> {
             });
         }
         authorizer
-            .require(&self.0.server, "GetObject", Action::Read, Some(key))
+            .require(&self.server, "GetObject", Action::Read, Some(key))
             .await
     }
 
@@ -364,7 +370,7 @@ impl<S: ObjectStore> Websites<S> {
             true => Route::Website,
             false => Route::WebsiteSubstitute,
         };
-        let mut response = ops::run(&self.0.server, operation, request).await?;
+        let mut response = ops::run(&self.server, operation, request).await?;
         // The owner may read the lock of an object, but a visitor may not.
         for name in LOCK.iter().chain([&SESSION]) {
             response.headers.remove(*name);
@@ -387,7 +393,7 @@ impl<S: ObjectStore> Websites<S> {
             &visit.parts.method
         };
         let operation = Operation::of(method, &target, &query, &headers)?;
-        let now = (self.0.server.config.clock)();
+        let now = (self.server.config.clock)();
         let request = S3Request {
             context: RequestContext::new(operation, visit.parts.extensions.get(), now),
             target,
@@ -398,26 +404,32 @@ impl<S: ObjectStore> Websites<S> {
             body: UnreadBody {
                 raw_body: visit.raw_body.clone(),
                 payload: Payload::Unsigned,
-                idle: Duration::from_millis(self.0.server.config.body_idle_timeout_ms),
+                idle: Duration::from_millis(self.server.config.body_idle_timeout_ms),
             },
         };
         Ok((operation, request))
     }
 
     fn request_id(&self) -> String {
-        let number = self.0.requests.fetch_add(1, Ordering::Relaxed);
-        format!("{:016X}", self.0.seed.wrapping_add(number))
+        let number = self.requests.fetch_add(1, Ordering::Relaxed);
+        format!("{:016X}", self.seed.wrapping_add(number))
     }
 }
 
-impl<S: ObjectStore> RequestHandler for Websites<S> {
+impl RequestHandler for WebsiteServer {
     fn config(&self) -> &S3ServerConfig {
-        &self.0.server.config
+        &self.server.config
     }
 
-    async fn respond_to(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
+    fn respond_to<'a>(&'a self, request: Request<Incoming>, activity: &'a Activity) -> ResponseFuture<'a> {
+        Box::pin(self.handle(request, activity))
+    }
+}
+
+impl WebsiteServer {
+    async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let (started, server) = (now(), &self.0.server);
+        let (started, server) = (now(), &self.server);
         let raw_body = RawBody::new(incoming, &parts.headers);
         raw_body.details.operation(OPERATION);
         let response_context = ResponseContext {
@@ -428,7 +440,7 @@ impl<S: ObjectStore> RequestHandler for Websites<S> {
         };
         let log = server.config.log_request.clone();
         let now = (server.config.clock)();
-        let path = uri::full_path(parts.uri.path(), host(&parts), self.0.domain.as_deref());
+        let path = uri::full_path(parts.uri.path(), host(&parts), self.domain.as_deref());
         let entry = log.map(|log| LogEntry::begin(&parts, &path, now, raw_body.clone(), log));
         let mut cors_headers = HeaderMap::new();
         let names = self.names(Origin::new(false, host(&parts)).host);
@@ -469,7 +481,7 @@ fn redirect_location(response: &S3Response) -> Option<String> {
 
 impl<S> Clone for Websites<S> {
     fn clone(&self) -> Websites<S> {
-        Websites(Arc::clone(&self.0))
+        Websites(Arc::clone(&self.0), PhantomData)
     }
 }
 

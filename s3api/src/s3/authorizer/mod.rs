@@ -58,9 +58,9 @@ struct Permission<'p> {
 impl<'c> Authorizer<'c> {
     /// Looks up a bucket and its rules. Rejects the request if `owner_header` names another owner, or if the caller's
     /// key is restricted to another bucket.
-    pub(crate) async fn for_bucket<S: ObjectStore>(
+    pub(crate) async fn for_bucket(
         request: &'c S3Request,
-        server: &ServerState<S>,
+        server: &ServerState,
         name: &BucketName,
         owner_header: &str,
     ) -> Result<Authorizer<'c>, S3Error> {
@@ -113,7 +113,7 @@ impl<'c> Authorizer<'c> {
     }
 
     /// Fetches the name of the caller and the multipart upload, as far as the policy depends on them.
-    async fn fetch_facts<S: ObjectStore>(&mut self, server: &ServerState<S>, is_target: bool) -> Result<(), S3Error> {
+    async fn fetch_facts(&mut self, server: &ServerState, is_target: bool) -> Result<(), S3Error> {
         let S3Request {
             caller, context, query, ..
         } = self.request;
@@ -189,11 +189,7 @@ impl<'c> Authorizer<'c> {
 
     /// Rejects the request unless the caller may perform every action that its operation requires. `grant` is the
     /// permission that a key's grant must include.
-    pub(crate) async fn authorize<S: ObjectStore>(
-        &self,
-        server: &ServerState<S>,
-        grant: Action,
-    ) -> Result<(), S3Error> {
+    pub(crate) async fn authorize(&self, server: &ServerState, grant: Action) -> Result<(), S3Error> {
         let action = actions::of_operation(self.request.context.operation.name);
         let key = self.request.target.key();
         self.require(server, action, grant, key).await?;
@@ -230,9 +226,9 @@ impl<'c> Authorizer<'c> {
     }
 
     /// Rejects one entry of a DeleteObjects unless the caller may delete it.
-    pub(crate) async fn require_delete<S: ObjectStore>(
+    pub(crate) async fn require_delete(
         &self,
-        server: &ServerState<S>,
+        server: &ServerState,
         object: Address<'_>,
         etag: Option<&str>,
     ) -> Result<(), S3Error> {
@@ -248,11 +244,7 @@ impl<'c> Authorizer<'c> {
     }
 
     /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes that.
-    pub(crate) async fn may_bypass<S: ObjectStore>(
-        &self,
-        server: &ServerState<S>,
-        object: Address<'_>,
-    ) -> Result<bool, S3Error> {
+    pub(crate) async fn may_bypass(&self, server: &ServerState, object: Address<'_>) -> Result<bool, S3Error> {
         let mut permission = self.permission("BypassGovernanceRetention", Action::Administer, Some(object.key));
         permission.version = object.version;
         Ok(self.resolve_verdict(server, permission).await? == Verdict::Allowed)
@@ -260,9 +252,9 @@ impl<'c> Authorizer<'c> {
 
     /// Rejects the request unless the caller may perform `action`. Reads the object's metadata if the decision depends
     /// on it.
-    pub(crate) async fn require<S: ObjectStore>(
+    pub(crate) async fn require(
         &self,
-        server: &ServerState<S>,
+        server: &ServerState,
         action: &'static str,
         grant: Action,
         key: Option<&ObjectKey>,
@@ -310,9 +302,9 @@ impl<'c> Authorizer<'c> {
     }
 
     /// Whether the caller may also perform `action`. A denial is not logged.
-    pub(crate) async fn allows<S: ObjectStore>(
+    pub(crate) async fn allows(
         &self,
-        server: &ServerState<S>,
+        server: &ServerState,
         action: &'static str,
         grant: Action,
         key: Option<&ObjectKey>,
@@ -324,11 +316,7 @@ impl<'c> Authorizer<'c> {
     }
 
     /// Evaluates a permission, and looks up the object if the verdict depends on it.
-    async fn resolve_verdict<S: ObjectStore>(
-        &self,
-        server: &ServerState<S>,
-        permission: Permission<'_>,
-    ) -> Result<Verdict, S3Error> {
+    async fn resolve_verdict(&self, server: &ServerState, permission: Permission<'_>) -> Result<Verdict, S3Error> {
         let Permission { key, grant, .. } = permission;
         let evaluate = |subject: Subject<'_>, object: Option<&ObjectInfo>| self.evaluate(permission, subject, object);
         let Some(key) = key else {

@@ -102,8 +102,8 @@ pub(super) fn record_owner(request: &S3Request, bucket: &BucketInfo, metadata: &
 }
 
 /// Rejects a write whose headers specify an ACL that the caller may not set, or that the bucket does not accept.
-pub(crate) async fn authorize_headers<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn authorize_headers(
+    server: &ServerState,
     authorizer: &Authorizer<'_>,
     request: &S3Request,
 ) -> Result<(), S3Error> {
@@ -122,12 +122,7 @@ pub(crate) async fn authorize_headers<S: ObjectStore>(
 }
 
 /// Rejects an ACL that the bucket's rules do not allow, or that names an access key that does not exist.
-pub(super) async fn check<S: ObjectStore>(
-    server: &ServerState<S>,
-    rules: &Rules,
-    owner: &AccessKey,
-    acl: &Acl,
-) -> Result<(), S3Error> {
+pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey, acl: &Acl) -> Result<(), S3Error> {
     if !rules.acls_enabled() && !acl.grants_only_to(owner) {
         return Err(Code::AccessControlListNotSupported.into());
     }
@@ -206,8 +201,8 @@ pub(super) fn stored_text(acl: &Acl) -> Option<String> {
     (acl.owner.is_some() || acl.grants != Acl::private().grants).then(|| acl.to_text())
 }
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {

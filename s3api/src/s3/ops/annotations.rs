@@ -35,8 +35,8 @@ const OBJECT_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-object-vers
 const PREFIX: &str = "annotation-prefix";
 const LIMIT: &str = "max-annotation-results";
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -65,11 +65,7 @@ pub(crate) async fn handle<S: ObjectStore>(
     Ok(response?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
 }
 
-async fn put<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-    object: Address<'_>,
-) -> Result<S3Response, S3Error> {
+async fn put(server: &ServerState, mut request: S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let put = PutAnnotation {
         name: parse_name(&request)?,
@@ -120,11 +116,7 @@ async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
     }
 }
 
-async fn get<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: &S3Request,
-    object: Address<'_>,
-) -> Result<S3Response, S3Error> {
+async fn get(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
     let name = parse_name(request)?;
     let found = object.get_annotation(&server.store, &name).await;
     let mut text = found.map_err(|error| object_error(error, request, object.bucket))?;
@@ -144,11 +136,7 @@ async fn get<S: ObjectStore>(
     Ok(S3Response { content, ..response })
 }
 
-async fn list<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: &S3Request,
-    object: Address<'_>,
-) -> Result<S3Response, S3Error> {
+async fn list(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
     let prefix = request.query.text(PREFIX).unwrap_or_default();
     if prefix.len() > NAME_MAX_BYTES || !annotations::has_only_name_characters(prefix) {
         return Err(Code::InvalidPrefix.into());
@@ -205,11 +193,7 @@ fn format_entry(Annotation { name, info }: &Annotation) -> String {
     )
 }
 
-async fn delete<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: &S3Request,
-    object: Address<'_>,
-) -> Result<S3Response, S3Error> {
+async fn delete(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let (name, condition) = (parse_name(request)?, parse_condition(request)?);
     let bypass = lock::bypass(
@@ -247,8 +231,8 @@ fn parse_condition(request: &S3Request) -> Result<WriteCondition, S3Error> {
 
 /// Whether a copy gets the annotations of its source. If the source has any, that requires permission to read and to
 /// write annotations.
-pub(super) async fn copy_directive<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(super) async fn copy_directive(
+    server: &ServerState,
     request: &S3Request,
     source: Address<'_>,
     to: &BucketInfo,

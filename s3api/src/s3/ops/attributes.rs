@@ -13,7 +13,6 @@ use crate::http::{clock, headers};
 use crate::object::{ObjectInfo, ObjectPart, STANDARD};
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 const ATTRIBUTES: &str = "x-amz-object-attributes";
 const MAX_PARTS: &str = "x-amz-max-parts";
@@ -31,7 +30,7 @@ enum Attribute {
     Size,
 }
 
-pub(crate) async fn get<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let requested = parse_attributes(&request.headers)?;
     let page = Page {
         after: number(&request.headers, MARKER)?.unwrap_or(0),

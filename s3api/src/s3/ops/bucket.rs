@@ -22,6 +22,7 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::consistency::ContentAddressing;
 use crate::settings::{Setting, SettingsChange};
+use crate::store::erased::AnyStore;
 use crate::store::scan::BucketScan;
 use crate::store::versions::{VersionBound, VersionScan};
 use crate::store::{ObjectStore, Rest};
@@ -43,7 +44,7 @@ pub(crate) const CONFIGURATION: Schema = group(
     ],
 );
 
-pub(crate) async fn list<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let caller = request.access_key()?;
     let limit = request.query.number("max-buckets", BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX);
     let prefix = request.query.text("prefix");
@@ -81,10 +82,7 @@ pub(crate) async fn list<S: ObjectStore>(server: &ServerState<S>, request: S3Req
     Ok(S3Response::xml(writer.finish()))
 }
 
-pub(crate) async fn create<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let allowed = request
         .credential
@@ -138,7 +136,7 @@ pub(crate) async fn create<S: ObjectStore>(
 
 /// The error for a key that may not create buckets. Clients such as rclone create a bucket before they write to it, and continue
 /// only if it is theirs.
-async fn creation_error<S: ObjectStore>(server: &ServerState<S>, request: &S3Request) -> S3Error {
+async fn creation_error(server: &ServerState, request: &S3Request) -> S3Error {
     if request.credential.is_none() {
         return Code::AccessDenied.into();
     }
@@ -154,8 +152,8 @@ async fn creation_error<S: ObjectStore>(server: &ServerState<S>, request: &S3Req
 
 /// Handles CreateBucket for a bucket that the caller already owns. Returns the bucket if its rules allow the caller to
 /// apply `settings`.
-async fn recreate<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn recreate(
+    server: &ServerState,
     request: &S3Request,
     addressing: Option<ContentAddressing>,
     settings: &mut SettingsChange,
@@ -191,7 +189,7 @@ async fn recreate<S: ObjectStore>(
     Ok(authorizer.bucket)
 }
 
-async fn is_empty<S: ObjectStore>(store: &S, bucket: &BucketInfo) -> Result<bool, StoreError> {
+async fn is_empty(store: &AnyStore, bucket: &BucketInfo) -> Result<bool, StoreError> {
     let scan = VersionScan {
         prefix: String::new(),
         from: VersionBound::Key(Bound::Unbounded),
@@ -202,8 +200,8 @@ async fn is_empty<S: ObjectStore>(store: &S, bucket: &BucketInfo) -> Result<bool
 }
 
 /// The ACL and the ownership controls that the headers specify for a new bucket.
-async fn parse_access_settings<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn parse_access_settings(
+    server: &ServerState,
     headers: &HeaderMap,
     owner: &AccessKey,
 ) -> Result<SettingsChange, S3Error> {
@@ -244,7 +242,7 @@ fn check_location(configuration: &Element, region: &str) -> Result<(), S3Error> 
     Err(S3Error::with(Code::IllegalLocationConstraintException, text))
 }
 
-pub(crate) async fn head<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
     let region = HeaderName::from_static("x-amz-bucket-region");
     let response = S3Response::empty(StatusCode::OK).header(region, &server.config.region);
@@ -254,16 +252,13 @@ pub(crate) async fn head<S: ObjectStore>(server: &ServerState<S>, request: S3Req
     ))
 }
 
-pub(crate) async fn delete<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn delete(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Administer).await?;
     server.store.delete_bucket(&request.origin()?, &bucket).await?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }
 
-pub(crate) async fn location<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn location(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
     // S3 reports `us-east-1` as an empty location constraint.
     let region = if server.config.region == FIRST_REGION {

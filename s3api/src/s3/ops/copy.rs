@@ -28,6 +28,7 @@ use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::content_addressing::hash_in;
+use crate::store::erased::AnyReader;
 use crate::store::{CopyObject, ObjectReader, ObjectStore};
 use crate::tags::Tags;
 
@@ -44,7 +45,7 @@ const MODIFYING_HEADERS: [&str; 7] = [
     "x-amz-website-redirect-location",
 ];
 
-pub(crate) async fn object<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let opened = open_source(server, &request).await?;
     let from = Address {
         bucket: &opened.bucket,
@@ -99,7 +100,7 @@ pub(crate) async fn object<S: ObjectStore>(server: &ServerState<S>, request: S3R
     Ok(encryption::with_encryption(response, &info.metadata))
 }
 
-pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let source = open_source(server, &request).await?.reader;
     let source_version = VersionId::of(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
@@ -129,23 +130,20 @@ pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Req
 }
 
 /// The opened source of a copy.
-struct Source<R> {
+struct Source {
     bucket: BucketInfo,
     key: ObjectKey,
     /// The version that the request names, if the bucket has ever had versioning.
     version: Option<VersionId>,
     /// The SHA-256 of the source, if its bucket is content-addressed.
     verified_hash: Option<[u8; 32]>,
-    reader: R,
+    reader: AnyReader,
     encryption: Option<(Seal, BodyKey)>,
 }
 
 /// Opens the source, if the caller may read it and its preconditions hold. This precedes the authorisation of the
 /// destination, whose policy can depend on the source.
-async fn open_source<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: &S3Request,
-) -> Result<Source<S::Reader>, S3Error> {
+async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source, S3Error> {
     let header = headers::text(&request.headers, "x-amz-copy-source")?.unwrap_or_default();
     let (bucket, mut key, version) = parse_source(header)?;
     let mut authorizer = Authorizer::for_bucket(request, server, &bucket, "x-amz-source-expected-bucket-owner").await?;
@@ -162,7 +160,7 @@ async fn open_source<S: ObjectStore>(
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
         found = authorizer.address(&key).get(&server.store).await;
     }
-    let read = authorizer.read(&key, pin!(ready(found)), S::Reader::info).await;
+    let read = authorizer.read(&key, pin!(ready(found)), AnyReader::info).await;
     let mut reader = read.map_err(source_error)?;
     let encryption = encryption::unlock(server, request, "x-amz-copy-source-", &mut reader).await?;
     request.context.set_copy_source(&authorizer.bucket, &bucket, &key);

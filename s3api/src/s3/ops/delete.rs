@@ -44,10 +44,7 @@ const OBJECT: Schema = group(
     ],
 );
 
-pub(crate) async fn delete_object<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn delete_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Write).await?;
     let preconditions = Preconditions::of_headers(&request.headers)?;
@@ -87,9 +84,9 @@ impl Preconditions {
     }
 
     /// Deletes the addressed object or version if it meets the conditions. A delete marker meets none.
-    async fn delete<S: ObjectStore>(
+    async fn delete(
         self,
-        server: &ServerState<S>,
+        server: &ServerState,
         request: &S3Request,
         authorizer: &Authorizer<'_>,
         address: Address<'_>,
@@ -146,10 +143,7 @@ impl Preconditions {
 }
 
 /// DeleteObjects. Each key is authorised separately, so a denied key does not fail the whole request.
-pub(crate) async fn delete_objects<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let body = request.take_body();
     let authorizer = request.authorizer(server).await?;
     let document = body.document(&request.headers, server.config.xml_max_bytes).await?;
@@ -179,8 +173,8 @@ fn respond(report: String) -> Result<S3Response, S3Error> {
 }
 
 /// Deletes one entry of a DeleteObjects.
-async fn delete_entry<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn delete_entry(
+    server: &ServerState,
     request: &S3Request,
     authorizer: &Authorizer<'_>,
     object: &Element,

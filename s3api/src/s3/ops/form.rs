@@ -48,8 +48,8 @@ const HEADERS: [&str; 7] = [
 /// Fields that belong to the signature.
 const SIGNATURE: [&str; 3] = ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     _: &'static Operation,
     mut request: S3Request,
 ) -> Result<S3Response, S3Error> {

@@ -31,10 +31,7 @@ const RETENTION: Schema = group(
 );
 const HOLD: Schema = group("LegalHold", &[choice("Status", &["ON", "OFF"]).required()]);
 
-pub(super) async fn get_retention<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(super) async fn get_retention(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let retention = read(server, &request).await?.retention;
     let Retention { mode, until } = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut writer = Writer::new("Retention");
@@ -44,17 +41,14 @@ pub(super) async fn get_retention<S: ObjectStore>(
     Ok(S3Response::xml(writer.finish()))
 }
 
-pub(super) async fn get_legal_hold<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(super) async fn get_legal_hold(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let is_held = read(server, &request).await?.legal_hold;
     let mut writer = Writer::new("LegalHold");
     writer.text("Status", hold_status(is_held));
     Ok(S3Response::xml(writer.finish()))
 }
 
-async fn read<S: ObjectStore>(server: &ServerState<S>, request: &S3Request) -> Result<Lock, S3Error> {
+async fn read(server: &ServerState, request: &S3Request) -> Result<Lock, S3Error> {
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
     require_object_lock(&authorizer)?;
@@ -67,10 +61,7 @@ async fn read<S: ObjectStore>(server: &ServerState<S>, request: &S3Request) -> R
 }
 
 /// PutObjectRetention and PutObjectLegalHold.
-pub(super) async fn put<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let body = request.take_body();
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     let operation = request.context.operation.name;
@@ -157,8 +148,8 @@ fn require_object_lock(authorizer: &Authorizer<'_>) -> Result<(), S3Error> {
 }
 
 /// Adds the lock that the headers of a write request to its metadata, if the caller may set that lock.
-pub(super) async fn apply_headers<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(super) async fn apply_headers(
+    server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
     metadata: &mut Metadata,
@@ -251,8 +242,8 @@ pub(super) fn with_lock(
 
 /// The retention that a request overrides. Without the permission the header has no effect, so the request fails only if a
 /// retention is in its way.
-pub(super) async fn bypass<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(super) async fn bypass(
+    server: &ServerState,
     request: &S3Request,
     authorizer: &Authorizer<'_>,
     object: Address<'_>,

@@ -31,13 +31,12 @@ use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::xml::escape;
 use crate::routing::operation::{Handler, Operation, Scope, Support};
-use crate::store::ObjectStore;
 
 pub(crate) use multipart::completion::parse_parts;
 
 /// Runs an operation, unless the request uses a feature that it does not support.
-pub(crate) async fn run<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn run(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -68,11 +67,9 @@ pub(crate) async fn run<S: ObjectStore>(
 
 /// Selects the handler of an operation.
 ///
-/// Each handler is boxed. A single future for all of them would be as large as the largest, and the compiler would
-/// generate it again for every caller.
-#[inline(never)]
-fn perform<'a, S: ObjectStore>(
-    server: &'a ServerState<S>,
+/// Each handler is boxed, because a single future for all of them would be as large as the largest.
+fn perform<'a>(
+    server: &'a ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> BoxFuture<'a, Result<S3Response, S3Error>> {

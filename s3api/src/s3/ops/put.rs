@@ -15,7 +15,7 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::store::{ObjectStore, PutObject};
 
-pub(crate) async fn put<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
     let (key, origin) = (request.object_key()?, request.origin()?);
     let hash = content_addressing::required_hash(&request.context.settings(), &key, &request.headers)?;

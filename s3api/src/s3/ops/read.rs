@@ -26,6 +26,7 @@ use crate::s3::caching;
 use crate::s3::consistency::ModalRead;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
+use crate::store::erased::AnyReader;
 use crate::store::multipart::PART_NUMBER_MAX;
 use crate::store::{ObjectReader, ObjectStore};
 
@@ -42,7 +43,7 @@ const OVERRIDES: [(&str, &str); 6] = [
 /// The headers of a `304` response: those of RFC 9110, section 15.4.5, and `Last-Modified`.
 const NOT_MODIFIED_HEADERS: [HeaderName; 5] = [CACHE_CONTROL, ETAG, EXPIRES, LAST_MODIFIED, VARY];
 
-pub(crate) async fn get<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(&request)?;
     let (key, modal) = (request.object_key()?, authorizer.modal_read(false)?);
@@ -58,7 +59,7 @@ pub(crate) async fn get<S: ObjectStore>(server: &ServerState<S>, request: S3Requ
                 ),
             }
         });
-        let mut reader = authorizer.read(&key, found, S::Reader::info).await?;
+        let mut reader = authorizer.read(&key, found, AnyReader::info).await?;
         encryption::unlock(server, &request, "", &mut reader).await?;
         let (response, extent) = response_headers(server, &request, reader.info())?;
         let response = with_bucket_headers(response, &authorizer, &key, reader.info());
@@ -73,7 +74,7 @@ pub(crate) async fn get<S: ObjectStore>(server: &ServerState<S>, request: S3Requ
     finish(result.await, &request, &authorizer, modal.as_ref())
 }
 
-pub(crate) async fn head<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(&request)?;
     let (key, modal) = (request.object_key()?, authorizer.modal_read(true)?);
@@ -143,8 +144,8 @@ pub(super) fn object_error(error: StoreError, request: &S3Request, bucket: &Buck
 }
 
 /// The status and headers of the response, and the byte range to send. The range is `None` for `304 Not Modified`.
-fn response_headers<S>(
-    server: &ServerState<S>,
+fn response_headers(
+    server: &ServerState,
     request: &S3Request,
     info: &ObjectInfo,
 ) -> Result<(S3Response, Option<Extent>), S3Error> {
@@ -203,7 +204,7 @@ fn with_checksum_of(response: S3Response, info: &ObjectInfo, part: Option<u32>, 
 }
 
 /// The server's wall-clock time, truncated to seconds.
-pub(crate) fn now<S>(server: &ServerState<S>) -> Timestamp {
+pub(crate) fn now(server: &ServerState) -> Timestamp {
     let seconds = (server.config.clock)().seconds();
     Timestamp::from_ms(u64::try_from(seconds).unwrap_or_default().saturating_mul(1000))
 }

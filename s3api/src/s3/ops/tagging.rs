@@ -72,8 +72,8 @@ fn to_metadata_entry(tags: &Tags) -> BTreeMap<String, String> {
     text.into_iter().collect()
 }
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -83,8 +83,8 @@ pub(crate) async fn handle<S: ObjectStore>(
     }
 }
 
-async fn handle_object<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn handle_object(
+    server: &ServerState,
     operation: &'static Operation,
     mut request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -121,8 +121,8 @@ async fn handle_object<S: ObjectStore>(
     Ok(with_version(S3Response::empty(status), &changed.map_err(object_error)?))
 }
 
-async fn handle_bucket<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn handle_bucket(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -141,8 +141,8 @@ async fn handle_bucket<S: ObjectStore>(
 }
 
 /// The tags that the request sets, which are empty for a DELETE.
-async fn requested_tags<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn requested_tags(
+    server: &ServerState,
     operation: &Operation,
     headers: &HeaderMap,
     body: UnreadBody,

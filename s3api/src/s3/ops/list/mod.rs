@@ -14,16 +14,12 @@ use crate::http::xml::Writer;
 use crate::s3::address::parse_version;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 use crate::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
 use crate::store::scan::UploadBound;
 use crate::store::versions::{VersionBound, list_version_page};
 use entries::ListingPage;
 
-pub(crate) async fn version_1<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn version_1(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (query, encoding) = (
         query(&request.query, request.query.text("marker"))?,
@@ -62,10 +58,7 @@ pub(crate) async fn version_1<S: ObjectStore>(
     Ok(S3Response::xml(page.finish(writer)))
 }
 
-pub(crate) async fn version_2<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn version_2(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let filter = search::filter(&request)?;
     let is_search = filter.is_some();
@@ -117,10 +110,7 @@ pub(crate) async fn version_2<S: ObjectStore>(
     })
 }
 
-pub(crate) async fn versions<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn versions(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (key_marker, version_marker) = (
         request.query.text("key-marker"),

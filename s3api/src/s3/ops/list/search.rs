@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::header::{CACHE_CONTROL, HeaderName};
 
 use crate::bucket::{Action, BucketInfo, access};
-use crate::encryption::{AttributeKey, DEFAULT_KEY};
+use crate::encryption::{AttributeKey, DEFAULT_KEY, KeyRing};
 use crate::error::StoreError;
 use crate::http::connection::now;
 use crate::http::error::S3Error;
@@ -21,6 +21,7 @@ use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
+use crate::store::erased::AnyStore;
 use crate::store::listing::{Entry, Listing, PAGE_MAX_ENTRIES};
 use crate::store::scan::ListedObject;
 use crate::store::search::{FoundObject, Search, SearchPage};
@@ -57,8 +58,8 @@ pub(super) fn filter(request: &S3Request) -> Result<Option<Filter>, S3Error> {
 }
 
 /// One page of matches, and the continuation token if there may be more.
-pub(super) async fn page<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(super) async fn page(
+    server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
     filter: Filter,
@@ -104,8 +105,8 @@ pub(super) fn with_applied_header(response: S3Response) -> S3Response {
 }
 
 /// Reads all objects from the store, and keeps those that match on attributes that the caller may read.
-async fn filter_locally<S: ObjectStore>(
-    server: &ServerState<S>,
+async fn filter_locally(
+    server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
     mut search: Search,
@@ -184,7 +185,7 @@ fn subject(metadata: Metadata) -> ObjectInfo {
 
 /// Tokens are encrypted, because a page can end at the key of a deleted object, which no listing shows. The first version
 /// of the default key is the same on every node, and is never deleted.
-async fn token_key<S: ObjectStore>(store: &S, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
+async fn token_key(store: &AnyStore, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
     let key = store.cluster_key(DEFAULT_KEY, Some(1)).await?;
     let key = key.ok_or_else(|| StoreError::Internal("the default encryption key is missing".to_owned()))?;
     Ok(AttributeKey::derive(

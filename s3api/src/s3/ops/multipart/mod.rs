@@ -24,7 +24,7 @@ use crate::store::scan::UploadId;
 use crate::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
 use completion::parse_parts;
 
-pub(crate) async fn create<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
     let (key, origin) = (request.object_key()?, request.origin()?);
     content_addressing::check_multipart(&request.context.settings())?;
@@ -99,7 +99,7 @@ pub(crate) fn upload_id(request: &S3Request) -> UploadId {
     UploadId(request.query.get("uploadId").unwrap_or_default().to_owned())
 }
 
-pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
     let (origin, target) = (request.origin()?, target(&request)?);
     let customer_key = encryption::customer_key(server, &request, "")?;
@@ -113,10 +113,7 @@ pub(crate) async fn part<S: ObjectStore>(server: &ServerState<S>, request: S3Req
     })
 }
 
-pub(crate) async fn complete<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
     let (key, origin, upload) = (request.object_key()?, request.origin()?, upload_id(&request));
     let condition = headers::write_condition(&request.headers)?;
@@ -194,7 +191,7 @@ fn declared_size(request: &S3Request) -> Result<Option<u64>, S3Error> {
     text.parse().map(Some).map_err(|_| invalid())
 }
 
-pub(crate) async fn abort<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn abort(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
     server
         .store

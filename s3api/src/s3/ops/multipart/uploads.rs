@@ -18,7 +18,7 @@ use crate::store::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::store::scan::{UploadBound, UploadId, UploadInfo};
 use crate::store::{ObjectStore, Rest};
 
-pub(crate) async fn list<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let encoding = encoding(&request.query)?;
     let query = Query {
@@ -84,7 +84,7 @@ fn write_upload(writer: &mut Writer, upload: &UploadInfo, encoding: KeyEncoding,
         .text("UploadId", &upload.id.0);
 }
 
-pub(crate) async fn parts<S: ObjectStore>(server: &ServerState<S>, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn parts(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (key, upload, encoding) = (request.object_key()?, upload_id(&request), encoding(&request.query)?);
     let max_parts = limit(&request.query, "max-parts")?;

@@ -6,7 +6,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::bucket::BucketInfo;
 use crate::encryption::{
     ALGORITHM, BUCKET_KEY, BodyKey, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, CustomerKey, DEFAULT_KEY, KEY_ID,
-    Method, Seal, UnsealError, response_headers,
+    KeyRing, Method, Seal, UnsealError, response_headers,
 };
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
@@ -23,14 +23,15 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::encryption::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
 use crate::settings::{Setting, SettingsChange};
+use crate::store::erased::AnyReader;
 use crate::store::multipart::PartInfo;
 use crate::store::{ObjectReader, ObjectStore};
 
 /// The maximum length of an SSE-KMS encryption context.
 const CONTEXT_MAX_BYTES: usize = 8 << 10;
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -53,7 +54,7 @@ pub(crate) async fn handle<S: ObjectStore>(
 }
 
 /// The bucket's default encryption, or else the server's.
-fn defaults<S>(server: &ServerState<S>, request: &S3Request, bucket: &BucketInfo) -> Option<Defaults> {
+fn defaults(server: &ServerState, request: &S3Request, bucket: &BucketInfo) -> Option<Defaults> {
     let authorizer = Authorizer::for_authorized(request, bucket);
     let of_bucket = authorizer
         .settings
@@ -63,8 +64,8 @@ fn defaults<S>(server: &ServerState<S>, request: &S3Request, bucket: &BucketInfo
 }
 
 /// Selects the encryption of a new object or upload, records it in the metadata, and returns the data key.
-pub(crate) async fn seal<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn seal(
+    server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
     metadata: &mut Metadata,
@@ -73,8 +74,8 @@ pub(crate) async fn seal<S: ObjectStore>(
 }
 
 /// Like [`seal`], for a copy. The copy reuses the data key of its source if both are encrypted in the same way.
-pub(crate) async fn seal_copy<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn seal_copy(
+    server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
     metadata: &mut Metadata,
@@ -159,8 +160,8 @@ fn parse_context(request_headers: &HeaderMap) -> Result<Option<String>, S3Error>
 }
 
 /// The request's SSE-C key, if it has one. `prefix` is `x-amz-copy-source-` for the source of a copy.
-pub(crate) fn customer_key<S>(
-    server: &ServerState<S>,
+pub(crate) fn customer_key(
+    server: &ServerState,
     request: &S3Request,
     prefix: &str,
 ) -> Result<Option<CustomerKey>, S3Error> {
@@ -206,11 +207,11 @@ pub(crate) fn customer_key<S>(
 }
 
 /// Gives `reader` the key to decrypt its object. Also returns the key, so that a copy can reuse it.
-pub(crate) async fn unlock<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn unlock(
+    server: &ServerState,
     request: &S3Request,
     prefix: &str,
-    reader: &mut S::Reader,
+    reader: &mut AnyReader,
 ) -> Result<Option<(Seal, BodyKey)>, S3Error> {
     let customer = customer_key(server, request, prefix)?;
     let Some(mut seal) = find_seal(&reader.info().metadata, customer.as_ref())? else {
@@ -231,8 +232,8 @@ pub(crate) async fn unlock<S: ObjectStore>(
 
 /// Returns the metadata of an object, with its checksums if the request can decrypt them. Call [`verify_customer_key`]
 /// once the caller is authorised: it reports a customer key that is invalid, wrong or missing.
-pub(crate) async fn head<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn head(
+    server: &ServerState,
     request: &S3Request,
     address: Address<'_>,
 ) -> Result<ObjectInfo, StoreError> {
@@ -240,8 +241,8 @@ pub(crate) async fn head<S: ObjectStore>(
 }
 
 /// Like [`head`], for a request that may have a read mode.
-pub(crate) async fn head_in_mode<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn head_in_mode(
+    server: &ServerState,
     request: &S3Request,
     address: Address<'_>,
     modal: Option<&ModalRead>,
@@ -252,8 +253,8 @@ pub(crate) async fn head_in_mode<S: ObjectStore>(
 
 /// Rejects a request for the metadata of an SSE-C object unless it has the right key, and a request that has a key for
 /// any other object.
-pub(crate) async fn verify_customer_key<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn verify_customer_key(
+    server: &ServerState,
     request: &S3Request,
     info: &ObjectInfo,
 ) -> Result<(), S3Error> {

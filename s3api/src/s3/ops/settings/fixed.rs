@@ -8,11 +8,10 @@ use crate::routing::operation::Operation;
 use crate::s3::ops::action;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 /// Authorises the request, and returns the constant response of its operation.
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {

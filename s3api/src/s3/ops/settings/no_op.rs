@@ -11,7 +11,6 @@ use crate::routing::operation::Operation;
 use crate::s3::ops::action;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 const STATUS: Schema = choice("Status", &["Enabled", "Suspended"]).required();
 const ACCELERATE: Schema = group("AccelerateConfiguration", &[STATUS]);
@@ -21,8 +20,8 @@ const PAYMENT: Schema = group(
 );
 const LOGGING: Schema = group("BucketLoggingStatus", &[opaque("LoggingEnabled")]);
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {

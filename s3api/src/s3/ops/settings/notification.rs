@@ -12,8 +12,8 @@ use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange, events};
 use crate::store::ObjectStore;
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {

@@ -27,8 +27,8 @@ const WARNING: HeaderName = HeaderName::from_static("x-trellis-warning");
 const WARNING_TEXT: &str = "The bucket policy protects less than it appears to. With versioning, a Deny must also list version \
     actions such as s3:DeleteObjectVersion. For details, see the console or run `trellis bucket show`.";
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
@@ -104,8 +104,8 @@ pub(crate) fn parse(text: &str, bucket: &BucketName) -> Result<Policy, S3Error> 
 }
 
 /// Validates a policy and returns the change that sets it, or that removes the policy if `text` is `None`.
-pub(crate) async fn change<S: ObjectStore>(
-    store: &S,
+pub(crate) async fn change(
+    store: &impl ObjectStore,
     bucket: &BucketInfo,
     settings: &Settings,
     text: Option<String>,
@@ -128,7 +128,7 @@ pub(crate) async fn change<S: ObjectStore>(
 }
 
 /// Rejects an alias in `s3:x-amz-copy-source`, because a request could evade the condition with another name of the bucket.
-async fn check_source_buckets<S: ObjectStore>(store: &S, policy: &Policy) -> Result<(), S3Error> {
+async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Result<(), S3Error> {
     for name in policy.source_buckets() {
         let Ok(name) = BucketName::parse(name) else { continue };
         match store.bucket(&name).await {
@@ -147,7 +147,7 @@ async fn check_source_buckets<S: ObjectStore>(store: &S, policy: &Policy) -> Res
 
 /// Resolves the key names in a policy to their current IDs, so that a key that gets such a name later gains no
 /// permissions.
-async fn resolve_key_names<S: ObjectStore>(store: &S, bucket: &BucketInfo, policy: &Policy) -> Result<Tags, S3Error> {
+async fn resolve_key_names(store: &impl ObjectStore, bucket: &BucketInfo, policy: &Policy) -> Result<Tags, S3Error> {
     let mut names = Vec::new();
     for key in policy.keys().collect::<BTreeSet<_>>() {
         if store.credential(&AccessKey(key.to_owned())).await?.is_some() {

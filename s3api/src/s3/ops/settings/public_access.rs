@@ -24,8 +24,8 @@ const CONFIGURATION: Schema = group(
     ],
 );
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {

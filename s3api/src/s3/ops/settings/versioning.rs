@@ -15,10 +15,7 @@ use crate::settings::versioning::{ObjectLock, Versioning};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
-pub(crate) async fn get_versioning<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn get_versioning(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
     let document = request.context.settings().versioning().document();
     Ok(S3Response::xml(
@@ -26,10 +23,7 @@ pub(crate) async fn get_versioning<S: ObjectStore>(
     ))
 }
 
-pub(crate) async fn put_versioning<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn put_versioning(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Administer).await?;
     let document = request
         .take_body()
@@ -52,10 +46,7 @@ pub(crate) async fn put_versioning<S: ObjectStore>(
     }
 }
 
-pub(crate) async fn get_object_lock<S: ObjectStore>(
-    server: &ServerState<S>,
-    request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn get_object_lock(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
     let lock = request.context.settings().object_lock();
     Ok(S3Response::xml(
@@ -63,10 +54,7 @@ pub(crate) async fn get_object_lock<S: ObjectStore>(
     ))
 }
 
-pub(crate) async fn put_object_lock<S: ObjectStore>(
-    server: &ServerState<S>,
-    mut request: S3Request,
-) -> Result<S3Response, S3Error> {
+pub(crate) async fn put_object_lock(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Administer).await?;
     require_support(server, "Object Lock")?;
     let document = request
@@ -82,10 +70,7 @@ pub(crate) async fn put_object_lock<S: ObjectStore>(
 }
 
 /// The settings of a new bucket that follow from `x-amz-bucket-object-lock-enabled`.
-pub(crate) fn of_new_bucket<S: ObjectStore>(
-    server: &ServerState<S>,
-    request_headers: &HeaderMap,
-) -> Result<SettingsChange, S3Error> {
+pub(crate) fn of_new_bucket(server: &ServerState, request_headers: &HeaderMap) -> Result<SettingsChange, S3Error> {
     match headers::text(request_headers, LOCK_ENABLED)? {
         None => Ok(SettingsChange::new()),
         Some(value) if value.eq_ignore_ascii_case("false") => Ok(SettingsChange::new()),
@@ -104,7 +89,7 @@ pub(crate) fn of_new_bucket<S: ObjectStore>(
     }
 }
 
-fn require_support<S: ObjectStore>(server: &ServerState<S>, feature: &str) -> Result<(), S3Error> {
+fn require_support(server: &ServerState, feature: &str) -> Result<(), S3Error> {
     match server.store.supports_versioning() {
         true => Ok(()),
         false => Err(S3Error::not_implemented(feature)),

@@ -12,8 +12,8 @@ use crate::settings::website::{DOCUMENT_MAX_BYTES, Website};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
 
-pub(crate) async fn handle<S: ObjectStore>(
-    server: &ServerState<S>,
+pub(crate) async fn handle(
+    server: &ServerState,
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
