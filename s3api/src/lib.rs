@@ -32,6 +32,7 @@ mod s3;
 pub mod settings;
 pub mod store;
 pub mod tags;
+mod task_context;
 
 pub use error::StoreError;
 pub use front::portal;

@@ -47,16 +47,17 @@ use crate::http::raw_body::{KeepAlive, RawBody};
 use crate::http::request_log::{LogEntry, RequestDetails};
 use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
-use crate::reads::offline;
+use crate::reads::offline::{self, Offline};
 use crate::s3::consistency;
 use crate::s3::context::RequestContext;
 use crate::s3::ops;
 use crate::s3::request::{self, S3Request};
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
-use crate::settings::events::{Cause, caused_by};
+use crate::settings::events::Cause;
 use crate::store::ObjectStore;
 use crate::store::erased::AnyStore;
+use crate::task_context::{self, TaskContext};
 
 /// An S3 server for a store. Clones share all state.
 pub struct S3Server<S> {
@@ -149,7 +150,11 @@ impl ServerState {
         let target = self.target(&parts)?;
         let names = consistency::offline_bucket(&parts, &target, &query);
         let serve = pin!(self.serve(parts, target, query, raw_body));
-        offline::scope(names.into_iter().collect(), serve).await
+        let context = TaskContext {
+            offline: Offline::of(names.into_iter().collect()),
+            ..TaskContext::default()
+        };
+        context.scope(serve).await
     }
 
     /// Authenticates, rate-limits, routes and runs a request, and records its details for the access log and metrics.
@@ -211,17 +216,20 @@ impl ServerState {
             context,
         };
         if !may_be_slow(operation) {
-            let response = caused_by(cause, ops::run(self, operation, request)).await?;
+            task_context::with(|context| context.cause = Some(cause));
+            let response = ops::run(self, operation, request).await?;
             return Ok(match metered {
                 Some(metered) => metered.pace(response),
                 None => response,
             });
         }
         let server = Arc::clone(self);
-        let work = Box::pin(caused_by(
-            cause,
-            async move { ops::run(&server, operation, request).await },
-        ));
+        // The work can outlive this call, so it has its own context.
+        let context = TaskContext {
+            cause: Some(cause),
+            ..TaskContext::default()
+        };
+        let work = Box::pin(context.scope(async move { ops::run(&server, operation, request).await }));
         delayed::respond(work, &raw_body, Duration::from_millis(self.config.early_answer_ms)).await
     }
 

@@ -1,8 +1,9 @@
 //! Session tokens.
 
-use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
+
+use crate::task_context;
 
 /// The newest state of one key that a client has seen. Clients treat it as opaque text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,19 +49,15 @@ impl FromStr for SessionToken {
     }
 }
 
-tokio::task_local! {
-    static WRITTEN: Cell<SessionToken>;
-}
-
 /// Runs a write, and also returns the token that the store [recorded](record_write), or else [`SessionToken::Quorum`].
 pub async fn with_write_token<F: Future>(write: F) -> (F::Output, SessionToken) {
-    let write = async { (write.await, WRITTEN.with(Cell::get)) };
-    WRITTEN.scope(Cell::new(SessionToken::Quorum), write).await
+    let (output, token) = task_context::with_field(|context| &mut context.written, None, write).await;
+    (output, token.unwrap_or(SessionToken::Quorum))
 }
 
 /// Records the token of the write that the current task has just committed.
 pub fn record_write(token: SessionToken) {
-    let _ = WRITTEN.try_with(|written| written.set(token));
+    task_context::with(|context| context.written = Some(token));
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@ use crate::http::headers;
 use crate::http::request_log::RequestDetails;
 use crate::http::response::S3Response;
 use crate::http::uri::{Query, Target};
-use crate::reads::{CONSISTENCY, Guarantee, Observed, SESSION, STALE_S, SessionToken, offline, with_write_token};
+use crate::reads::{CONSISTENCY, Guarantee, Observed, SESSION, STALE_S, SessionToken, offline};
 use crate::routing::operation::Operation;
 use crate::settings::Settings;
 use crate::settings::consistency::ReadMode;
+use crate::task_context;
 
 /// The header with which clients of Tigris request a linearizable read.
 const TIGRIS_CONSISTENT: &str = "x-tigris-consistent";
@@ -75,7 +76,10 @@ pub(crate) async fn with_token(
     write: impl Future<Output = Result<S3Response, S3Error>>,
     details: RequestDetails,
 ) -> Result<S3Response, S3Error> {
-    let (result, token) = with_write_token(write).await;
+    let result = write.await;
+    let token = task_context::with(|context| context.written)
+        .flatten()
+        .unwrap_or(SessionToken::Quorum);
     let token = details.has_local_reads().then(|| token.to_string());
     Ok(result?.opt_header(HeaderName::from_static(SESSION), token))
 }

@@ -1,9 +1,8 @@
-//! The request that caused a change, for event notifications. It is stored in a task-local variable, so the layers
-//! between the S3 server and the store do not have to pass it on.
-
-use std::future::Future;
+//! The request that caused a change, for event notifications.
 
 use serde::{Deserialize, Serialize};
+
+use crate::task_context;
 
 /// The request that caused a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,16 +18,7 @@ pub struct Cause {
     pub request_id: String,
 }
 
-tokio::task_local! {
-    static CAUSE: Cause;
-}
-
-/// Runs `work`, and attributes its changes to `cause`.
-pub(crate) fn caused_by<F: Future>(cause: Cause, work: F) -> impl Future<Output = F::Output> {
-    CAUSE.scope(cause, work)
-}
-
 /// The request that the current task is serving, if any.
 pub fn cause() -> Option<Cause> {
-    CAUSE.try_with(Clone::clone).ok()
+    task_context::with(|context| context.cause.clone()).flatten()
 }

@@ -8,7 +8,6 @@ mod document;
 mod filter;
 mod message;
 
-pub(crate) use cause::caused_by;
 pub use cause::{Cause, cause};
 pub(crate) use document::accept;
 pub use message::ObjectMetadata;

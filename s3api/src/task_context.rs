@@ -1,0 +1,76 @@
+//! The context of the request that the current task serves.
+//!
+//! It is a task-local variable, so that the layers between a server and its store do not have to pass it on.
+
+use std::cell::RefCell;
+use std::pin::pin;
+
+use crate::reads::SessionToken;
+use crate::reads::offline::Offline;
+use crate::settings::events::Cause;
+
+/// The data that a server and its store exchange about a request, apart from arguments and results.
+#[derive(Clone, Default)]
+pub(crate) struct TaskContext {
+    /// The request, as its event notifications describe it.
+    pub(crate) cause: Option<Cause>,
+    /// Set if a site without a quorum may serve the request.
+    pub(crate) offline: Option<Offline>,
+    /// The session token of the request's write.
+    pub(crate) written: Option<SessionToken>,
+}
+
+tokio::task_local! {
+    static CONTEXT: RefCell<TaskContext>;
+}
+
+impl TaskContext {
+    /// Runs `work` in this context.
+    pub(crate) fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CONTEXT.scope(RefCell::new(self), work)
+    }
+}
+
+/// Reads or changes the context. Returns `None` if the task serves no request.
+pub(crate) fn with<T>(access: impl FnOnce(&mut TaskContext) -> T) -> Option<T> {
+    CONTEXT.try_with(|context| access(&mut context.borrow_mut())).ok()
+}
+
+/// Runs `work` with its own value of one field, and also returns the final value. Changes to other fields are kept.
+pub(crate) async fn with_field<T, F: Future>(
+    field: fn(&mut TaskContext) -> &mut Option<T>,
+    value: Option<T>,
+    work: F,
+) -> (F::Output, Option<T>) {
+    let mut context = with(|outer| outer.clone()).unwrap_or_default();
+    *field(&mut context) = value;
+    let mut scope = pin!(CONTEXT.scope(RefCell::new(context), work));
+    let output = scope.as_mut().await;
+    let mut context = scope.take_value().unwrap_or_default().into_inner();
+    let value = field(&mut context).take();
+    with(|outer| {
+        *field(&mut context) = field(outer).take();
+        *outer = context;
+    });
+    (output, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::bucket::BucketName;
+    use crate::reads::{SessionToken, offline, record_write, with_write_token};
+
+    #[tokio::test]
+    async fn nested_scopes_replace_only_their_own_field() {
+        let token = SessionToken::Position { key: 1, order: 2 };
+        let names = vec![BucketName::parse("photos").unwrap()];
+        let inner = offline::scope(names, async {
+            let ((), innermost) = with_write_token(async { offline::mark_signed() }).await;
+            assert_eq!(innermost, SessionToken::Quorum);
+            record_write(token);
+            offline::candidate().unwrap().is_signed
+        });
+        let outer = with_write_token(async { (inner.await, offline::candidate()) });
+        assert_eq!(outer.await, ((true, None), token));
+    }
+}
