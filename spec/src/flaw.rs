@@ -564,6 +564,10 @@ flaws! {
     ForwardJumpAccepted,
     /// A single node dates no write by a clock that is far behind its record.
     BackwardJumpAccepted,
+    /// A replica that fetches a block from another replica counts only by its own reply.
+    RelayCountedAsVote,
+    /// A replica that fetches a block from another replica checks the request's view after the fetch.
+    ViewCheckedBeforeFetch,
 }
 
 /// Selects the guards that are removed from the protocols.

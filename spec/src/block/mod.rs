@@ -10,7 +10,7 @@
 //! - *Storing.* Under the block's lock, a replica persists the reference, then the data, and then replies
 //!   ([`Storing`]). A reference without data is valid but does not count as a replica. Data never exists without a
 //!   reference or a [`Mark`]. The row that refers to the block is written after a majority of every active set has
-//!   replied ([`Placing`], [`Stored`]).
+//!   replied ([`Placing`], [`Stored`]). A replica can fetch the data from another one ([`relay_steps`]).
 //! - *Dropping a reference.* A superseded row proves nothing, because the newer value may never be chosen, and a paused
 //!   coordinator may still write the old version above it. A reference therefore carries a deadline for proposing its
 //!   version. The version is dead once its row has been read with a different value, under a chosen ballot after that
@@ -27,11 +27,13 @@
 //! ([`proposed_until`]).
 
 mod inquiry;
+mod relay;
 mod removal;
 mod storing;
 mod sync;
 
 pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};
+pub use relay::{RelayStep, relay_steps};
 pub use removal::{
     DropOutcome, Mark, ReferenceState, UploadVerdict, drop_reference, dropped, dropped_for, proposed_until, removable,
 };

@@ -177,6 +177,17 @@ impl<R: Rules> Placing<R> {
         self.replies.entry(from).or_insert(kept);
     }
 
+    /// Records that `target` was asked to fetch the block from `source`. Returns whether `source` is known to have it.
+    ///
+    /// `target` does not count before it has replied itself, because the fetch may fail or never happen.
+    pub fn on_relay(&mut self, source: NodeId, target: NodeId) -> bool {
+        let has_block = self.replies.get(&source) == Some(&StoreReply::Both);
+        if has_block && R::lacks(Flaw::RelayCountedAsVote) {
+            self.on_kept(target, StoreReply::Both);
+        }
+        has_block
+    }
+
     /// Tests whether a quorum has stored the block.
     pub fn verdict(&self) -> Verdict {
         self.sets.verdict(|node| match self.replies.get(&node) {
